@@ -4,6 +4,9 @@ The state machine compacts to revision C immediately: from then on it rejects re
 later. It deletes the changes below C that are not their key's newest change up to C, and the deletions below C. All
 changes exactly at C stay, including deletions, because the history is readable from C on.
 
+Each change has a row in two tables: `r` has the events by revision, and `h` indexes them by key, newest first. Table
+`c` lists the changes that deleted or overwrote a key; such an entry is a *visit* (storage.row_keys).
+
 Unless most rows are obsolete (storage.mvcc.dense_sweep), the sweep does not visit all keys, only the changes since the
 last completed sweep that deleted or overwrote a key:
 
@@ -58,14 +61,15 @@ STEP_CHANGES = 500
 class Step(NamedTuple):
     after: Sweep
     freed: int
-    """The bytes by which the step reduces store_state.State.size."""
+    """The bytes by which the step reduces the store's logical size (store_state.State.size)."""
     tombstone: RangeTombstone | None = None
     """The range tombstone that this step deleted, if any."""
 
 
 def resumed(sweep: Sweep, compacted: int, tombstones: Sequence[RangeTombstone]) -> Sweep | None:
-    """The cursor for the next step, or None if nothing is left to do.
-    `tombstones` are all stored range tombstones, in order."""
+    """The position at which the sweep's next step begins: `sweep` itself if it is unfinished, the start of a new sweep
+    if revision `compacted` has not been swept yet, and otherwise None. `tombstones` are all stored range tombstones, in
+    order."""
     if sweep.target != sweep.done:
         return sweep
     return _next_tombstone(Sweep(sweep.done, compacted), tombstones) if compacted > sweep.done else None
@@ -86,8 +90,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
     skipped = sweep.visited
     visits_max = max(1, int(share * STEP_CHANGES)) if share < 1 else STEP_CHANGES + row_keys.VISITS_MAX
     after = Sweep(target, target)
-    looked_up: dict[bytes, Visit] = {}  # by key
-    scanned: dict[bytes, tuple[bytes, bytes]] = {}  # by key: the oldest and newest change to visit
+    looked_up: dict[bytes, Visit] = {}  # by key: its only visit, whose replaced change can be looked up
+    scanned: dict[bytes, tuple[bytes, bytes]] = {}  # by key: the oldest and newest visit, if it needs a scan
     for row, packed in engine.scan(row_keys.visits_key(sweep.main, sweep.sub), row_keys.VISITS_END):
         main, sub = row_keys.revision_position(row)  # the position of the row's last change
         if is_step_full(visited, STEP_CHANGES, size):
@@ -103,8 +107,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
             visited += 1
             size += len(change)
             if revision == target:
-                # Changes at the target form a separate group. A scan from them to older changes would
-                # reach changes that a tombstone at the target has ended, and those must stay.
+                # The suffix keeps a key's changes at the target in a scan of their own. One scan from them to its older
+                # visits would also reach changes that a tombstone at the target has deleted, and those must stay.
                 key += b"="
                 scanned[key] = (scanned[key][0] if key in scanned else change), change
             elif key in scanned:
@@ -131,8 +135,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
 
 
 def save(batch: Batch, sweep: Sweep, *, in_order: bool) -> None:
-    """Add the sweep's cursor to its step's batch. `in_order` says that the sweep so far has deleted each key's changes
-    oldest first, so that none is `uncovered`."""
+    """Add the sweep's position to its step's batch. `in_order` says that the sweep so far has deleted each key's
+    changes oldest first. That is recorded too, so that `uncovered` need not search for exceptions after a restart."""
     packed = store_state.pack_sweep(sweep)
     batch.put(row_keys.SWEEP, packed)
     if in_order and sweep.target != sweep.done:
@@ -150,8 +154,9 @@ def _next_tombstone(sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Sweep
 
 
 def _sweep_tombstone(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Step:
-    """Sweep the next STEP_CHANGES changes that the range tombstone at the cursor has ended. The list of its deleted
-    keys must be complete."""
+    """Run one step for the range tombstone at the sweep's position: free up to STEP_CHANGES changes of the keys that it
+    deleted. After the last of them, delete the tombstone too, unless it is exactly at the target, and move on. The list
+    of its deleted keys must be complete."""
     (tombstone,) = [stored for stored in tombstones if (stored.main, stored.sub) == (sweep.main, sweep.sub)]
     if sweep.older:
         return _free_oldest(engine, batch, sweep, 0)
@@ -170,8 +175,9 @@ def _sweep_tombstone(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Seq
 
 
 def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTombstone) -> Step:
-    """Delete the changes that a tombstone below the target has ended, each with all older changes of its key. The
-    returned `range_cursor` is empty at the end of the range."""
+    """Run one step of freeing the keys that a range tombstone below the target has deleted: each key's last change
+    before the tombstone is deleted with all older ones. The returned `range_cursor` is empty at the end of the range.
+    """
     freed = 0
     size = 0
     run: list[tuple[bytes, bytes]] = []  # an ended change, and the older ones of its key that were visited
@@ -191,8 +197,9 @@ def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTomb
 
 
 def _free_oldest(engine: Engine, batch: Batch, sweep: Sweep, freed: int) -> Step:
-    """Delete the oldest STEP_CHANGES changes of a key that has too many for one step. The stored cursor stays at the
-    key's newest ended change until that one is deleted too. `freed` is what this step has freed so far."""
+    """Delete the oldest STEP_CHANGES changes of a key that a range tombstone has deleted, and that has too many for one
+    step. The stored position stays at the key's last change before the tombstone until that one is deleted too. `freed`
+    is what this step has freed so far."""
     rows = step_rows(engine.scan(sweep.range_cursor, sweep.older, reverse=True), STEP_CHANGES)
     last = rows[-1][0]
     if last == sweep.range_cursor:
@@ -213,8 +220,9 @@ def delete_changes(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
 
 
 def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTombstone) -> Step:
-    """Delete only the values of the changes that a tombstone exactly at the target has ended. The returned
-    `range_cursor` is empty at the end of the range."""
+    """Run one step of freeing the values of the keys that a range tombstone exactly at the target has deleted. Their
+    `h` rows stay, because the tombstone's events are still readable. The returned `range_cursor` is empty at the end of
+    the range."""
     listed = deleted_keys.listed(engine, tombstone, sweep.range_cursor)
     changes = step_keys(listed, STEP_CHANGES)
     freed = 0
@@ -228,11 +236,12 @@ def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTom
 
 
 def uncovered(engine: Engine, sweep: Sweep) -> dict[bytes, bytes]:
-    """Find the deleted changes of an unfinished sweep whose keys still have older changes (RangeTombstones.uncovered).
+    """Find the keys of which an unfinished sweep has deleted a change while older changes are still stored. Reads must
+    ignore those older changes. Returns the `h` key of each such key's newest deleted change, by the `h` key without its
+    position (RangeTombstones.uncovered).
 
-    Earlier releases delete the changes that a lease's tombstone has ended before the older changes of the same keys.
-    The deleted changes had replaced those older ones, so they are listed in the `c` rows that the sweep
-    has not yet visited.
+    Only earlier releases leave this state, when they sweep the range tombstone of a lease. Each deleted change had
+    replaced an older one, so it is listed in the `c` rows that the sweep has not yet visited.
     """
     if sweep.target == sweep.done or engine.get(row_keys.SWEEP_IN_ORDER) == store_state.pack_sweep(sweep):
         return {}
@@ -251,9 +260,9 @@ def uncovered(engine: Engine, sweep: Sweep) -> dict[bytes, bytes]:
 
 
 def _free_replaced(engine: Engine, batch: Batch, visits: list[Visit]) -> tuple[int, list[bytes]]:
-    """Delete the changes that `visits` replaced, and the visits that are deletions. The visits must be below the
-    target, and have distinct keys and known ages. Returns the bytes freed, and the `h` keys of the
-    visits whose lookup missed."""
+    """Look up and delete the change that each of `visits` replaced. A visit that is a deletion is deleted too. The
+    visits must be below the target, have distinct keys, and record the revision of the replaced change. Returns the
+    bytes freed, and the `h` keys of the visits whose lookup missed."""
     freed = 0
     missed: list[bytes] = []
     histories: list[bytes] = []

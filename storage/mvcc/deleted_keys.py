@@ -3,6 +3,9 @@
     FF deleted/ | main | sub | last `h` key   -> the `h` keys of the values that the tombstone has deleted, in order
     FF deleted/ | main | sub | i              -> the last block, which can be empty. With it, the list is complete
 
+A *range tombstone* is a deletion of many keys that is stored as one change. An `h` key names one change of a user key:
+the escaped key, followed by the change's *position*, which is its revision and sub-revision (storage.row_keys).
+
 Events, backups, cleaning, the sweep and its forecast read the list, so their cost does not depend on the other keys
 that the range has had. Until a list is complete, its events come from the history (storage.mvcc.history.deleted_by).
 
@@ -53,8 +56,9 @@ def listed(engine: Engine, tombstone: RangeTombstone, start: bytes = b"") -> Ite
 
 
 def _unpacked(blocks: Iterator[tuple[bytes, bytes]], skip: int, history: Rows, start: bytes) -> Iterator[bytes]:
-    """Yield the `h` keys in `blocks` from `start` on. Shortened keys are completed from `history`. `skip` is the length
-    of the prefix of the blocks' keys."""
+    """Yield the `h` keys that the list's rows `blocks` hold, from `start` on. A long key, of which only the beginning
+    and the position are listed, is looked up with the cursor `history`. `skip` is the length of the prefix that the
+    rows' keys share."""
     row: tuple[bytes, bytes] | None = (b"", b"")
     for key, block in blocks:
         last = key[skip:]
@@ -121,8 +125,8 @@ def resume_at(engine: Engine, tombstone: RangeTombstone) -> bytes:
 
 
 def steps(tombstone: RangeTombstone, entries: Entries) -> Iterator[tuple[Batch, bool]]:
-    """Build the tombstone's list from `entries`, the deleted keys from `resume_at` on. Each step yields a batch, which
-    the caller must write before the next step, and whether it is the last."""
+    """Build the tombstone's list in steps. `entries` are the deleted keys, beginning where `resume_at` says. Each step
+    yields a batch, which the caller must write before the next step, and whether it is the last."""
     prefix = _prefix(tombstone)
     batch = Batch()
     block: list[bytes] = []
@@ -149,7 +153,8 @@ def steps(tombstone: RangeTombstone, entries: Entries) -> Iterator[tuple[Batch, 
 
 
 def drop_before(engine: Engine, batch: Batch, oldest: RangeTombstone | None) -> None:
-    """Delete the lists that precede the `oldest` stored tombstone, or all lists."""
+    """Add to `batch` the deletion of the lists whose tombstones are gone: those before `oldest`, the oldest stored
+    tombstone, or all lists if that is None."""
     end = row_keys.DELETED_END if oldest is None else _prefix(oldest)
     if engine.first(row_keys.DELETED, end) is not None:
         batch.delete_range(row_keys.DELETED, end)

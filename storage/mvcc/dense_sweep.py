@@ -1,5 +1,8 @@
 """The sweep of a compaction that makes a large share of all changes obsolete: one pass over `h`, in key order.
 
+A *sweep* deletes the changes that a compaction to a *target* revision has made unreadable. Table `h` has a row for each
+change, by key and newest first. Table `c` lists the changes that deleted or overwrote a key (storage.row_keys).
+
 storage.mvcc.compaction looks up every replaced change, and deletes `h` rows in the random order of the writes. If most
 rows must go, reading all of them in order costs less than half as much. The result is the same: a change below the
 target is deleted if it is a deletion, or if its key has a later change up to the target. Then the `c` rows are deleted.
@@ -20,8 +23,8 @@ from storage.mvcc.range_tombstones import RangeTombstones
 from storage.store_state import Sweep
 
 LOOKUPS_MIN = 10_000
-"""The fewest lookups of the ordinary sweep for which the dense pass is considered. A smaller sweep takes too little
-time to matter."""
+"""The number of lookups that the ordinary sweep (storage.mvcc.compaction) must be expected to make before the dense
+pass is considered. A smaller sweep takes too little time to matter."""
 ROWS_PER_CHANGE = 4
 """How many `h` rows the dense pass may read for each lookup that the ordinary sweep would make."""
 SAMPLES = 16
@@ -35,10 +38,12 @@ def is_worthwhile(
     costs time."""
     if sweep != Sweep(sweep.done, sweep.target, sweep.done) or tombstones.uncovered:
         return False
-    if tombstones.all and tombstones.all[0].main <= sweep.target:  # the changes that it has ended must stay
+    # The dense pass ignores range tombstones, and would delete changes that the sweep of one still needs.
+    if tombstones.all and tombstones.all[0].main <= sweep.target:
         return False
     changes = _estimate_changes(engine, sweep.done, sweep.target)
-    lookups = 2 * changes - (sweep.target - sweep.done)  # the guess of sub-revision 0 misses all but one of a revision
+    # The ordinary sweep guesses sub-revision 0, so all but one change of each revision need a second lookup.
+    lookups = 2 * changes - (sweep.target - sweep.done)
     keys = key_counts.count(b"", None) if lookups >= LOOKUPS_MIN else None
     if keys is None:
         return False
@@ -72,8 +77,11 @@ def _changes_of(engine: Engine, revision: int) -> int:
 
 
 def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
-    """Add the deletions of one step of the dense pass to `batch`, from `sweep.key_cursor` on. `share` scales the size
-    of the step, as in compaction.step."""
+    """Add the deletions of one step of the dense pass to `batch`, from `sweep.key_cursor` on. Returns the sweep's new
+    position and the bytes freed. `share` is the size of the step, as a fraction of compaction.STEP_CHANGES.
+
+    A step ends between two keys. A key that has too many obsolete changes for one step gets steps of its own.
+    """
     changes_max = max(1, int(share * compaction.STEP_CHANGES))
     if sweep.key_cursor == row_keys.HISTORY_END:
         return _delete_visits(engine, batch, sweep)

@@ -1,9 +1,10 @@
 """Lets the scans of one WriteTxn skip the rows of ended leases.
 
-The `k` rows of a large lease stay until storage.state.cleaning deletes them. Members clean at different times, so these
-rows cannot count towards the cost of a request (storage.mvcc.limits), and one entry could visit a million of them a
-thousand times. A transaction therefore remembers each long run of them as a *gap*, which later scans seek past. A gap
-stays valid because the engine does not change during a transaction and an ended row stays ended. Pure.
+A `k` row holds a key's latest value. When a lease with very many keys ends, their `k` rows count as deleted (*ended*),
+but stay until storage.state.cleaning deletes them. Members clean at different times, so these rows cannot count towards
+the cost of a request (storage.mvcc.limits), and one entry could visit a million of them a thousand times. A transaction
+therefore remembers each long run of them as a *gap*, which later scans seek past. A gap stays valid because the engine
+does not change during a transaction and an ended row stays ended. Pure.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from storage.mvcc.limits import KEY_BYTES
 from storage.mvcc.range_tombstones import is_ended
 
 GAP_BYTES = 8 << 10
-"""The cost from which a run of ended rows is remembered as a gap, because a seek is then cheaper than a scan."""
+"""The size from which a run of ended rows is remembered as a gap, because a seek is then cheaper than a scan. Each row
+counts with its KeyValue plus KEY_BYTES."""
 
 
 class EndedRows:
@@ -28,7 +30,9 @@ class EndedRows:
     def live_rows(
         self, ending: dict[int, int], start: bytes, end: bytes, brief: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the rows in [start, end) that no lease in `ending` has deleted. Valid only until the commit."""
+        """Yield the `k` rows in [start, end), except those of the leases in `ending`, and remember long runs of these
+        as gaps. `ending` maps each ended lease to the revision that ended it. The iterator is valid only until the
+        commit."""
         while start < end:
             at = bisect_right(self._starts, start)
             if at and start < self._ends[at - 1]:

@@ -3,6 +3,10 @@
     h  key1 ~9   key1 ~4   key2 ~7 ...      one seek finds key1 as of revision 6: its entry ~4
     r  4.0   7.0   9.0 ...                  one scan gives all changes from 4 on, in order
 
+A *range tombstone* is a deletion of many keys that is stored as one change. It has no `h` rows, so reads must check
+whether one hides a row (storage.mvcc.range_tombstones). A *handle* is what a lookup returns in place of a KeyValue, so
+that values are loaded only when needed.
+
 Both tables hold every change since the compaction revision, plus the newest older change of each key that existed at
 that revision. They therefore provide the state and the events of every revision from the compaction revision on. The
 caller must check that a revision is readable. This module is pure, and its iterators are lazy.
@@ -35,10 +39,11 @@ STEP_VALUES = 100
 STEP_BYTES = 1 << 20
 """The bytes of previous values after which a step of `revision_changes` ends."""
 REVISION_BYTES_MAX = 16 << 20
-"""The maximum size that `events` returns for one revision with several changes."""
+"""The size above which `events` replaces the changes of one revision by a placeholder, unless the caller allows more. A
+revision with a single change is never replaced."""
 WHOLE_REVISION = b""
-"""The start key of a placeholder tombstone that represents all changes of its revision. Keys are never empty, so it
-cannot be confused with a stored tombstone."""
+"""The start key of the placeholder that `events` returns for a revision that is too large, in the form of a range
+tombstone. Keys are never empty, so it cannot be confused with a stored tombstone."""
 
 PREFIXES_MAX = 20
 SAMPLE_BYTES_MAX = 1 << 20
@@ -122,8 +127,9 @@ class HistoricalState:
         return None
 
     def between(self, low: bytes, high: bytes, lease: int = 0) -> Entries:
-        """The entries of the keys whose `h` rows are in [low, high). If `lease` is set,
-        only the keys of that lease are selected."""
+        """An iterator over the keys whose `h` rows are in [low, high). It yields the `h` key and the handle of each key
+        that exists in this state, and None for each skipped row. If `lease` is set, only the keys of that lease are
+        selected."""
         survivors = None
         if self._tombstones.all:
             last = row_keys.revision_key(self._revision, self._sub)
@@ -134,8 +140,9 @@ class HistoricalState:
         return is_uncovered(self._uncovered, change) or self._coverage.ended(change, head)
 
     def _newest(self, entries: Rows, lease: int, survivors: Survivors | None) -> Entries:
-        """Yield the entry of each key that exists in this state, from the `h` rows `entries`, and None for each other
-        row. The scan seeks past long runs of unwanted versions, and past the keys that `survivors` rules out."""
+        """Yield the `h` key and the handle of each key that exists in this state, from the `h` rows `entries`, and None
+        for each other row. If `lease` is set, the keys of other leases are skipped too. The scan seeks past long runs
+        of unwanted versions, and past the keys that `survivors` knows to be deleted by range tombstones."""
         bound = self._bound
         done = b""
         skips = 0
@@ -186,7 +193,8 @@ class HistoricalState:
         return _kv(self._engine.get(handle)) if handle[0] == _REVISIONS else self._load_latest(handle, brief)
 
     def _load_latest(self, handle: bytes, brief: bool) -> bytes:
-        """Load a handle that is not an `r` key. Here, that is a KeyValue which was loaded before."""
+        """Load a handle that is not an `r` key. In this class, such a handle is an already loaded KeyValue, and is
+        returned as it is. RecentState also has handles of the latest state, and overrides this."""
         return handle
 
 
@@ -196,7 +204,8 @@ def _kv(event: bytes | None) -> bytes:
 
 
 def deleted_by(engine: Engine, tombstones: RangeTombstones, tombstone: RangeTombstone, low: bytes = b"") -> Entries:
-    """The keys that a stored range tombstone has deleted, from the `h` key `low` on, as of this call."""
+    """The keys that a stored range tombstone has deleted, from the `h` key `low` on, as of this call. Each item is the
+    `h` key and the `r` key of a deleted value, or None for a skipped row."""
     if deleted_keys.is_listed(engine, tombstone):
         return _entries_of(deleted_keys.listed(engine, tombstone, low))
     main, sub = (tombstone.main, tombstone.sub - 1) if tombstone.sub else (tombstone.main - 1, row_keys.SUB_MAX)

@@ -1,5 +1,8 @@
 """Looks up the changes of many keys with one cursor for `h` and one for `r`.
 
+Table `r` has the events by revision, and `h` indexes them by key (storage.row_keys). The cursors are *probes*: they
+stop at a long run of deleted rows instead of crossing it (storage.engine.base.Probe).
+
 Opening a cursor costs several seeks, and a seek or a get costs about ten steps. Keys that are written in order have
 neighbouring rows in both tables, so a lookup tries to step there first. Pure.
 """
@@ -16,8 +19,8 @@ STEPS_MAX: Final = 4
 
 
 class HistoryCursor:
-    """Looks up `h` and `r` rows, and reuses its cursors between lookups. Use it for one lookup at a time, and only
-    within one step, during which nothing is written."""
+    """Looks up `h` and `r` rows, and reuses its cursors between lookups. Use it for one lookup at a time, and discard
+    it before the next write to the engine."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -40,7 +43,8 @@ class HistoryCursor:
         return row if row[0] < end else None
 
     def _step_to(self, start: bytes) -> tuple[bytes, bytes] | None:
-        """The first row from `start` on, if it is one of the next few."""
+        """The first `h` row from `start` on, if the cursor reaches it within STEPS_MAX rows. Otherwise None, and the
+        caller must seek."""
         if self._probe is not None and b"" < self._reached < start:
             for _ in range(STEPS_MAX):
                 row = self._probe.next_row()
@@ -49,8 +53,9 @@ class HistoryCursor:
         return None
 
     def event(self, key: bytes) -> bytes | None:
-        """The event with the `r` key `key`, or None. Each step of the cursor loads a value, so it is used only for the
-        position right after the last one."""
+        """The event with the `r` key `key`, or None. If the change directly follows the one that was asked for last,
+        the cursor steps to it. Any other change is fetched with a get, because each step of the cursor would load a
+        value."""
         main, sub = row_keys.revision_position(key)
         is_next = sub == self._sub + 1 if main == self._main else main == self._main + 1 and sub == 0
         was_at_event = self._is_at_event
@@ -69,8 +74,8 @@ class HistoryCursor:
         return self._engine.get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The `h` rows in [start, end). If the probe stops at deleted rows, a bounded scan continues, because those
-        rows might belong to other keys, beyond `end`."""
+        """The `h` rows in [start, end). If the probe stops at deleted rows, an ordinary scan up to `end` reads the
+        rest. The probe itself has no such bound, so the deleted rows might belong to other keys, beyond `end`."""
         probe = self._at(start)
         while (row := probe.next_row()) is not None:
             if row[0] >= end:

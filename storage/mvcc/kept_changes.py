@@ -1,5 +1,8 @@
 """The changes below the compaction revision that a finished sweep leaves: the put of each key that existed then.
 
+The *sweep* deletes the rows of compacted revisions, and an `r` row holds one change (storage.row_keys). A *probe* is a
+cursor that stops at a long run of deleted rows (storage.engine.base.Probe).
+
 A swept store has exactly these `r` rows, so one scan reads them. Until RocksDB has compacted its files, they can lie
 among millions of deletion markers, which a cursor would cross in one call. So a probe reads as far as it gets, and the
 rest is halved until a part has no long run of markers, or so few revisions that a cursor may cross them.

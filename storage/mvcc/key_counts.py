@@ -30,7 +30,7 @@ from storage.engine.base import Engine, is_step_full
 
 LEAF_MAX = 512
 """The most keys in a leaf. A larger leaf is halved by scanning its keys, so creating a key costs two scanned keys on
-average. Every page of a list scans about one leaf for its count."""
+average. A range read with a limit scans about one leaf to compute its `count`."""
 LARGE_LEAVES: Final = 16
 STEP_KEYS = 2000
 """The number of keys that one step of `extend` counts, which takes 2 ms."""
@@ -113,14 +113,16 @@ class KeyCounts:
         return head + self._sums.sum_before(last - 1) - self._sums.sum_before(first + 1) + tail
 
     def estimate(self, start: bytes, end: bytes | None) -> int:
-        """The number of keys in the leaves that lie inside [start, end). It reads nothing."""
+        """A lower bound on the number of keys in [start, end): those of the leaves that lie entirely inside it. Nothing
+        is read from the engine."""
         first = bisect_left(self._bounds, start)
         last = len(self._bounds) if end is None else bisect_right(self._bounds, end) - 1
         return self._sums.sum_before(last) - self._sums.sum_before(first) if first < last else 0
 
     def tail_start(self, start: bytes, end: bytes | None, count: int) -> bytes:
-        """A key such that [key, end) has more than `count` keys, or `start` if no leaf inside the range begins with
-        one. It reads nothing from the engine."""
+        """A key from which a scan finds the last `count` keys of [start, end) without reading the whole range: [key,
+        end) has more than `count` keys. It is the beginning of a leaf, or `start` if no leaf inside the range
+        qualifies. Nothing is read from the engine."""
         leaf = len(self._bounds) if end is None else bisect_right(self._bounds, end) - 1
         while count >= 0 and leaf > 0 and self._bounds[leaf - 1] > start:
             leaf -= 1
@@ -197,7 +199,8 @@ class KeyCounts:
         return b"".join([_HEAD.pack(revision, count), numbers, *self._bounds])
 
     def restore(self, state: store_state.State) -> None:
-        """Load the store's checkpoint, if it has a usable one."""
+        """Load the leaves from the store's checkpoint, and replay the creations and deletions since then. Does nothing
+        if there is no checkpoint, or if the history since then is compacted, too long or has a range tombstone."""
         row = self._engine.get(row_keys.KEY_COUNTS)
         if row is None:
             return
@@ -235,7 +238,8 @@ class KeyCounts:
         self._reached = b""
 
     def _append(self, rows: Iterator[bytes]) -> None:
-        """Add leaves for these `k` rows, which follow all keys counted so far."""
+        """Add leaves for the keys of these rows (engine keys: `k` and the user key), which follow all keys counted so
+        far."""
         first = len(self._sizes)
         bounds, sizes = self._leaves(rows)
         self._bounds += bounds if first or not bounds else [b"", *bounds[1:]]
@@ -258,8 +262,8 @@ class KeyCounts:
         self._sizes[leaf:following] = sizes
 
     def _leaves(self, rows: Iterator[bytes]) -> tuple[list[bytes], list[int]]:
-        """The first keys and the sizes of new leaves for these `k` rows. Other keys are not retained, because they can
-        be long."""
+        """Divide these rows (engine keys: `k` and the user key) into half-full leaves, and return each leaf's first key
+        and size. Other keys are not retained, because they can be long."""
         bounds = []
         count = 0
         piece = (self._leaf_max + 2) // 2

@@ -1,8 +1,11 @@
 """The versions of one key, newest first, in pages (storage.mvcc.pages).
 
 They are the key's changes from the compaction revision on. If it has none at that revision, the value that it had then
-follows. These rows survive the sweep, so the result does not depend on its progress. A range tombstone has no `h` row:
-it is a deletion of the key if it is the first thing that happened to the key after a put. Pure.
+follows. A compaction never deletes these rows, so the result does not depend on how far it has come.
+
+The changes are found in the key's `h` rows (storage.row_keys). A range tombstone, which deletes many keys as one
+change, has no such row: it is a deletion of the key if it is the first thing that happened to the key after a put.
+Pure.
 """
 
 from __future__ import annotations
@@ -46,7 +49,8 @@ def page(
 def _changes(
     engine: Engine, tombstones: RangeTombstones, key: bytes, revision: int, compacted: int
 ) -> Iterator[tuple[int, bytes | None]]:
-    """Yield the revision of each version, and the handle of its value or None for a deletion."""
+    """Yield each version of `key` up to `revision`, newest first: its revision, and the key of the row that holds its
+    value, or None for a deletion."""
     start = row_keys.history_start(key)
     covering = [
         stored for stored in tombstones.all[: tombstones.count_upto(revision)] if stored.low <= start < stored.high

@@ -33,7 +33,7 @@ from kvorum.wire import Kind, Method
 from native import fast_path
 
 MARK: Final = wire.encode(Method.LIMITED, Kind.CALL, 0, 0, b"")
-"""The record that begins an entry to which the cost limits apply. The first releases treat it as a request with an
+"""The record that begins a log entry to which the cost limits apply. The first releases treat it as a request with an
 unknown method, which changes nothing."""
 
 EXAMINED_BYTES_MAX = 256 << 20
@@ -45,7 +45,7 @@ DELETION_BYTES = 16 << 20
 KEY_BYTES: Final = fast_path.KEY_BYTES
 """The fixed cost of examining a key, added to its size. It also applies to a missing key."""
 COUNTED_BYTES: Final = 128
-"""The cost of a key that is only counted."""
+"""The cost of a key that a range only counts, without examining or returning it."""
 SCAN_BYTES = 64 << 10
 """The cost of opening a range scan or a past revision."""
 WRITE_FACTOR: Final = 4
@@ -75,7 +75,8 @@ class Cost:
         self.response_lost = False
 
     def examine(self, size: int, overhead: int = KEY_BYTES) -> bool:
-        """Count a KeyValue of `size` bytes. Returns whether the request is still within the limit."""
+        """Count an examined KeyValue of `size` bytes, plus `overhead`. Returns whether the request is still within
+        EXAMINED_BYTES_MAX. If it is not and the limits are enforced, raises ExaminesTooMuch instead."""
         self._examined += overhead + size
         self.total += overhead + size
         if size > self._largest:
@@ -87,7 +88,9 @@ class Cost:
         return False
 
     def respond(self, size: int) -> None:
-        """Count examined bytes that go into the response."""
+        """Count examined bytes that go into the response. Beyond RETURNED_BYTES_MAX, raises ReturnsTooMuch if the
+        limits are enforced, and otherwise sets `response_lost`. That is also set if the response may not contain stored
+        data."""
         self.returned += size
         if self.returned - self._largest > RETURNED_BYTES_MAX:
             if self._enforced:
@@ -97,7 +100,8 @@ class Cost:
             self.response_lost = True
 
     def copy(self, size: int) -> None:
-        """Count an examined KeyValue whose value is written again."""
+        """Count an examined KeyValue whose value is written again. Raises CopiesTooMuch beyond COPIED_BYTES_MAX, if the
+        limits are enforced."""
         self._copied += size
         self.total += WRITE_FACTOR * size
         if self._enforced and self._copied - self._largest > COPIED_BYTES_MAX:

@@ -1,7 +1,8 @@
-"""One level of the current keys, in pages (storage.mvcc.pages).
+"""Lists the current keys like a directory, in pages (storage.mvcc.pages): the keys and folders directly below a prefix.
 
-The first key of a folder proves that the folder exists, and one seek skips its other keys. Only the keys of a large
-lease that has just ended are visited one by one, until storage.state.cleaning has deleted their rows. Pure.
+A *folder* is a key prefix that ends with the separator. The first key of a folder proves that the folder exists, and
+one seek skips its other keys. Only the keys of a large lease that has just ended are visited one by one, until
+storage.state.cleaning has deleted their rows. Pure.
 """
 
 from __future__ import annotations
@@ -19,7 +20,9 @@ from storage.mvcc.states import LatestState
 def page(
     engine: Engine, ending: dict[int, int], ranges: Sequence[KeyRange], depth: int, separator: bytes
 ) -> pb.ListResponse:
-    """One page of the key and folder names (pages.child) in `ranges`, which are sorted and disjoint."""
+    """One page of the key and folder names in `ranges`, which are sorted and disjoint. `depth` is the length of the
+    listed prefix. The keys of the ended leases in `ending` are left out. The response has a cursor if the page ends
+    early."""
     response = pb.ListResponse()
     rows = LatestState(engine, {})  # includes the keys of ended leases, since a page can end among them
     cost = 0

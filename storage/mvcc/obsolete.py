@@ -17,8 +17,9 @@ from storage.mvcc.history import deleted_by
 from storage.mvcc.range_tombstones import RangeTombstones
 
 Sizes = Iterator[tuple[int, int]]
-"""An iterator of (revision, bytes of State.size that become obsolete at it), in the order of revisions. A revision can
-repeat. Each item costs a bounded amount of work, so a caller can pause between any two."""
+"""An iterator of (revision, bytes that become obsolete at it), in the order of revisions. The bytes are those of the
+store's logical size (store_state.State.size). A revision can repeat. Each item costs a bounded amount of work, so a
+caller can pause between any two."""
 
 
 def obsolete(engine: Engine, tombstones: RangeTombstones, first: int, last: int) -> Sizes:
@@ -32,7 +33,8 @@ def _revision(item: tuple[int, int]) -> int:
 
 
 def _replaced(engine: Engine, first: int, last: int) -> Sizes:
-    """The sizes that overwrites and deletions of single keys have made obsolete, from the `c` rows."""
+    """The sizes that overwrites and deletions of single keys have made obsolete. The `c` rows (storage.row_keys) list
+    these changes."""
     for _, packed in engine.scan(row_keys.visits_key(first, 0), row_keys.VISITS_END):
         visits = row_keys.visits_in(packed)
         heads = engine.get_many([row_keys.replaced(visit) for visit in visits])
@@ -52,7 +54,7 @@ def _replaced(engine: Engine, first: int, last: int) -> Sizes:
 
 
 def _ended(engine: Engine, tombstones: RangeTombstones, first: int, last: int) -> Sizes:
-    """The sizes that range tombstones have made obsolete."""
+    """The sizes that range tombstones, which delete many keys as one change, have made obsolete."""
     for tombstone in tombstones.all:
         if first <= tombstone.main <= last:
             yield tombstone.main, row_keys.CHANGE_BYTES

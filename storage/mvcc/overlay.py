@@ -1,4 +1,8 @@
-"""The keys as a WriteTxn sees them: its own changes on top of the last commit. Pure."""
+"""The keys as a WriteTxn sees them: its own changes on top of the last commit.
+
+The last commit is read from the engine's `k` rows, which hold each key's latest KeyValue (storage.row_keys). A *brief*
+is a large KeyValue without its value (storage.key_values). A *range tombstone* deletes many keys as one change. Pure.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,8 @@ class Overlay:
     be briefs, up to about SIZES.transaction_cache. That is safe, as the engine does not change during a transaction.
 
     Args:
-      ending, key_counts: as for LatestState.
+      ending: the ended leases whose keys still have rows, each with the revision that ended it.
+      key_counts: the key counts of the last commit, if available.
     """
 
     def __init__(self, engine: Engine, ending: dict[int, int], key_counts: KeyCounts | None = None) -> None:
@@ -35,7 +40,8 @@ class Overlay:
         self._ending = ending
         self._below = LatestState(engine, ending, key_counts)
         self.recent = RecentKeys()
-        """The keys that the changes create and delete, other than by range tombstones. The writer adds them."""
+        """The keys that the transaction has created and deleted, other than by range tombstones. The overlay does not
+        fill this in: the code that changes a key must add it."""
         self.kvs: dict[bytes, bytes | None] = {}
         self._ended_rows: EndedRows | None = None
         self._bytes_left = SIZES.transaction_cache  # for caching lookups
@@ -94,7 +100,7 @@ class Overlay:
         self._cleared.append(latest_rows(start, end))
 
     def end_lease(self, id: int, revision: int) -> None:
-        """Delete all keys of a lease. They must be older than `revision`."""
+        """Delete the keys of lease `id` that were last put before `revision`, at which the lease ends."""
         self._ending = {**self._ending, id: revision}
         self._below = LatestState(self._engine, self._ending)
         for key, kv in self.kvs.items():
@@ -119,8 +125,8 @@ class Overlay:
         return self.entries(start, end, brief=True)
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
-        """The keys in [start, end), in order, as State.entries yields them. The iterator is valid only until the
-        commit. Each pair's first item is one byte plus the user key."""
+        """Yield (`k` + key, KeyValue) for each key in [start, end), in order, and possibly None for skipped rows. With
+        `brief`, a large KeyValue can be a brief. The iterator is valid only until the commit."""
         if not self._ending:
             return self.lasting_entries(start, end, brief)
         ended = self._ended_rows = self._ended_rows or EndedRows(self._engine)
@@ -130,7 +136,8 @@ class Overlay:
         return _merged(below, self._over(start, end, brief))
 
     def lasting_entries(self, start: bytes, end: bytes | None, brief: bool) -> Entries:
-        """The keys in [start, end), in order. Unlike that of `entries`, the iterator stays valid after the commit."""
+        """The keys in [start, end), in the same form as from `entries`, but in an iterator that stays valid after the
+        commit."""
         over = self._over(start, end, brief)
         if self._cleared:
             parts = [self._below.rows(first, last, brief) for first, last in self._uncleared(start, end)]

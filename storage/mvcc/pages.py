@@ -1,7 +1,8 @@
 """What the paged reads share: storage.mvcc.key_history, storage.mvcc.listing and storage.mvcc.usage.
 
-A page is the work of one slice, a few milliseconds, whether or not it finds anything. It ends with a cursor, and the
-node keeps nothing for the next page. So writes, compactions and a change of member cannot invalidate a listing. Pure.
+A page is a bounded amount of work, a few milliseconds, whether or not it finds anything. It ends with a cursor, and
+the node keeps nothing for the next page. So writes, compactions and a change of member cannot invalidate a listing.
+Pure.
 """
 
 from __future__ import annotations

@@ -11,6 +11,9 @@ more than KEYS_MAX keys writes just two rows:
     events         one per key, from a list that is built in the background (storage.mvcc.deleted_keys)
     compaction     deletes the listed changes, and then the tombstone
 
+The tables are those of storage.row_keys: `k` has each key's latest value, `r` the changes by *position* (revision
+`main`, sub-revision `sub`), and `h` the changes by key. The *sweep* deletes the rows of compacted revisions.
+
 A tombstone is in its transaction's batch, like any other change. So the deletion is atomic, both for readers and across
 a crash. Pure.
 """
@@ -60,7 +63,7 @@ class RangeTombstone:
         self.bound = row_keys.history_bound(main, sub)
 
     def ended(self, change: bytes, head: bytes) -> bool:
-        """Whether this tombstone hides the change with this `h` row."""
+        """Whether this tombstone hides the change whose `h` row has the key `change` and the value `head`."""
         if change[-12:] <= self.bound or not self.low <= change < self.high:
             return False
         return not self.lease or row_keys.lease_in_history(head) == self.lease
@@ -75,8 +78,8 @@ class RangeTombstone:
         )
 
     def row(self, *, clean: bool = False) -> tuple[bytes, bytes]:
-        """The key and value of the tombstone's `s` row.
-        `clean` records that storage.state.cleaning has finished with it."""
+        """The key and value of the tombstone's `s` row. `clean` records that the stale rows which the tombstone left
+        behind have been deleted (storage.state.cleaning)."""
         return _ROWS + row_keys.pack_position(self.main, self.sub), (_CLEAN if clean else _UNCLEAN) + self.event()
 
 
@@ -91,6 +94,9 @@ class Coverage:
 
         bounds   ""      jobs/    jobs/a/    jobs/a0    jobs0       the `h` keys are partitioned into segments
         newest   none    7.0      9.0        7.0        none        the newest tombstone of a range over each
+
+    The example shows a tombstone for the prefix jobs/ at position 7.0, and a later one for jobs/a/ at 9.0. A change is
+    hidden if it is older than its segment's tombstone. Tombstones of leases are kept apart, by lease.
 
     A lookup is one binary search, however many tombstones there are.
     """
@@ -109,7 +115,7 @@ class Coverage:
                 self._bounds[first:after] = [tombstone.low, tombstone.high]
 
     def ended(self, change: bytes, head: bytes) -> bool:
-        """Whether a tombstone hides the change with this `h` row."""
+        """Whether a tombstone hides the change whose `h` row has the key `change` and the value `head`."""
         newest = self._newest[bisect_right(self._bounds, change) - 1]
         if newest is not None and change[-12:] > newest.bound:
             return True
@@ -120,8 +126,8 @@ class Coverage:
         return False
 
     def segment(self, change: bytes) -> tuple[bytes, bytes]:
-        """The `r` key of the newest tombstone over the `h` key `change` (NO_TOMBSTONE if there is none), and the end of
-        the segment that contains `change`."""
+        """The `r` key of the newest tombstone whose range contains the `h` key `change` (NO_TOMBSTONE if there is
+        none), and the `h` key up to which that result is the same. Tombstones of leases are not considered."""
         at = bisect_right(self._bounds, change)
         newest = self._newest[at - 1]
         end = self._bounds[at] if at < len(self._bounds) else row_keys.HISTORY_END
@@ -134,13 +140,16 @@ class RangeTombstones:
     def __init__(self, engine: Engine) -> None:
         self.all: tuple[RangeTombstone, ...] = ()
         self.unclean: tuple[RangeTombstone, ...] = ()
-        """The tombstones that storage.state.cleaning has not finished."""
+        """The tombstones whose stale rows, such as the lease index entries of the deleted keys, have not all been
+        deleted yet (storage.state.cleaning)."""
         self.ending: dict[int, int] = {}
-        """Maps an ended lease to the revision that ended it. Older `k` rows with that lease are treated as deleted. The
-        dict is replaced, never modified, so a read in progress keeps a consistent view."""
+        """The ended leases whose keys may still have `k` rows, each with the revision that ended it. Older `k` rows
+        with such a lease are treated as deleted. The dict is replaced, never modified, so a read in progress keeps a
+        consistent view."""
         self.uncovered: dict[bytes, bytes] = {}
-        """Maps an `h` key without its position to a change that the sweep has deleted. The key's older changes are
-        still stored but must be ignored (storage.mvcc.compaction.uncovered). The dict is replaced, never modified."""
+        """The keys of which an earlier release's unfinished sweep has deleted a change before the older ones. Those are
+        still stored, but must be ignored (storage.mvcc.compaction.uncovered). It maps an `h` key without its position
+        to the `h` key of the deleted change. The dict is replaced, never modified."""
         sweep = engine.get(row_keys.SWEEP)
         self.sweep_target = 0 if sweep is None else store_state.unpack_sweep(sweep).target
         """The target revision of the current or last sweep. Every state from the end of this revision on still has all
@@ -176,8 +185,8 @@ class RangeTombstones:
         return bisect_right(self.all, (main, sub), key=_position)
 
     def coverage(self, count: int = -1) -> Coverage:
-        """The Coverage of the first `count` tombstones, by default of all. It is built from the nearest smaller one in
-        the cache."""
+        """The Coverage of the first `count` tombstones, by default of all. If it is not cached, it is built by
+        extending the cached Coverage that has the most of these tombstones."""
         cached = self._coverages
         count = len(self.all) if count < 0 else count
         coverage = cached.pop(count, None)

@@ -13,7 +13,8 @@ Clients' reads run one slice at a time, so that other requests are served in bet
 applied runs all slices at once. All parts of one request share a Meter, so that many small reads are sliced like one
 large read.
 
-A value is loaded only if it is returned or sorted by. All other steps work on briefs (storage.key_values).
+A value is loaded only if it is returned or sorted by. All other steps work on *briefs*: large KeyValues without their
+values (storage.key_values).
 
 `count` is the number of selected keys before filters and limit. It needs no scan in the latest state and in recent ones
 (storage.mvcc.recent). A client that pages through a large range at an older revision would scan the whole range for
@@ -60,7 +61,7 @@ _MORE: Final = tags.RANGE_RESPONSE_MORE + tags.TRUE
 
 
 class Meter:
-    """Counts the work of a request's slices, and the memory of its response."""
+    """Counts a request's work, to decide when its current slice ends, and the memory of its response."""
 
     __slots__ = ("_slice", "_spent", "kept", "parts")
 
@@ -74,8 +75,8 @@ class Meter:
         be in one piece."""
 
     def restart(self) -> None:
-        """Begin a short slice, as at the start of a request. A short first slice reveals cheaply whether a read is a
-        long one."""
+        """Begin a short slice, a sixteenth of the usual one, as at the start of a request. A short first slice reveals
+        cheaply whether a read is a long one."""
         self._spent = self._slice - self._slice // 16
 
     def keep(self, piece: bytes) -> bytes:
@@ -140,8 +141,8 @@ def joined(pieces: Pieces, meter: Meter) -> bytes:
 
 
 def deferred(steps: Steps[Pieces], meter: Meter) -> Steps[bytes]:
-    """Wrap `steps` as Result.steps, for a response that is built after its write is committed. The first step only
-    yields the meter, for Keyspace.finish."""
+    """Wrap `steps` for a response that is built after its write is committed (Result.steps). The wrapper first yields
+    `meter`, so that Keyspace.finish can obtain it, then runs the steps, and returns the joined pieces."""
     yield meter
     pieces = yield from steps
     return joined(pieces, meter)
@@ -168,8 +169,8 @@ def check_revision(view: View, revision: int) -> None:
 
 
 def range_steps(view: View, request: pb.RangeRequest, meter: Meter, counts: PageCounts | None = None) -> Steps[Pieces]:
-    """Execute a validated RangeRequest. This call raises FutureRevision or Compacted;
-    the steps raise only engine errors."""
+    """Open a validated RangeRequest, and return the steps that build its response. This call raises FutureRevision or
+    Compacted; the steps raise only engine errors. `counts` supplies and receives the counts of a client that pages."""
     state = _state(view, request)
     if not request.range_end:
         return _single(state, state.find(request.key), request, meter)
@@ -203,9 +204,9 @@ def range_response(view: View, request: pb.RangeRequest) -> Pieces:
 def page_steps(
     view: View, request: pb.RangeRequest, meter: Meter, page: Page, keys_max: int, bytes_max: int
 ) -> Steps[Pieces]:
-    """The first keys of the range in key order, up to `keys_max` and about `bytes_max`, encoded as a RangeResponse's
-    kvs. Fills in `page`. Ignores sorting, filters, limit and count, because it reads only one key beyond the page.
-    Raises like `range_steps`."""
+    """Read the first keys of the range in key order, up to `keys_max` and about `bytes_max`. The steps return them
+    encoded as a RangeResponse's kvs, and fill in `page`. Sorting, filters, limit and count are ignored, because only
+    one key beyond the page is read. This call raises FutureRevision or Compacted."""
     end = exclusive_end(request.key, request.range_end) if request.range_end else request.key + b"\0"
     rows = _state(view, request).batches(request.key, end, brief=request.keys_only, limited=False, counted=False)
     return _paged(rows, request.keys_only, meter, page, keys_max, bytes_max)
@@ -276,7 +277,7 @@ def _selected(
     rows = EntryBatches(entries, state, order is None or not order.needs_values)
     limit = _limit(request)
     strips = request.keys_only
-    passed_max = limit + 1 if order is None and known is not None else NO_LIMIT  # enough to know `more`
+    passed_max = limit + 1 if order is None and known is not None else NO_LIMIT  # one extra key decides `more`
     count = 0
     passed = 0
     kept_before = meter.kept
@@ -312,8 +313,9 @@ def _selected(
 
 
 def _encoded(rows: Batches, keys_only: bool, meter: Meter, page: Page, keys_max: int, bytes_max: int) -> Steps[Pieces]:
-    """The next rows as a RangeResponse's kvs, up to `keys_max` and about `bytes_max`. Sets `page.count` and
-    `page.last`. Each batch is a piece, because one large buffer would need fresh memory from the OS."""
+    """Encode the next keys of `rows` as a RangeResponse's kvs, up to `keys_max` and about `bytes_max`. Sets
+    `page.count` and `page.last`. Each batch becomes a separate piece, because one large buffer would need fresh memory
+    from the OS."""
     pieces: Pieces = []
     count = 0
     size = 0

@@ -1,7 +1,7 @@
 """Reads a recent revision as the latest state less the changes since then.
 
-    count     today's count - the keys created since + the keys deleted since
-    entries   today's keys, and those deleted since; only a key that has changed is looked up in the history
+    count     the current count - the keys created since + the keys deleted since
+    entries   the current keys, and those deleted since; only a key that has changed is looked up in the history
 
 Such a read visits no key that was already deleted at its revision, and no old version. The pages of a list are such
 reads. The newest creations and deletions are in memory, up to a fixed size. An older revision, one before the start
@@ -84,8 +84,9 @@ class RecentKeys:
 
 
 class RecentState(HistoricalState):
-    """The keys at a past revision that `recent` covers, derived from the latest state. A handle is either a
-    LatestState's or a HistoricalState's."""
+    """The keys at a past revision, derived from the latest state. `recent` must have all creations and deletions since
+    that revision. A handle, which `load` turns into a KeyValue, comes from the latest state for an unchanged key, and
+    otherwise from the history."""
 
     def __init__(
         self, engine: Engine, tombstones: RangeTombstones, revision: int, recent: RecentKeys, key_counts: KeyCounts

@@ -4,8 +4,11 @@
     by key        search `h` for the positions, then      costs a row for each key that the ranges have had since the
                   fetch these `r` rows                    compaction, and one for each change in them
 
-Which is cheaper is not known in advance. So the read begins by revision, and whatever it drops pays for as much of the
-search. Once the search is complete, the read continues by key. It costs at most about twice the cheaper way.
+Table `r` has the changes by *position* (revision and sub-revision), and `h` indexes them by key (storage.row_keys).
+
+Which is cheaper is not known in advance. So the read begins by revision, and each row that it drops earns the *search*
+in `h` the *credit* to read as much. Once the search is complete, the read continues by key. It costs at most about
+twice the cheaper way.
 
 A read holds no cursor between its steps. The caller must stop once its next revision is compacted: later changes keep
 both of their rows, so the positions stay valid until then. Pure.
@@ -23,8 +26,8 @@ from storage.mvcc.history import Change, changes_in
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, tombstone_of
 
 FIRST_ROWS = 64
-"""The number of rows that the search by key may read at the start, unless there are few revisions. A narrow range then
-needs no read by revision."""
+"""The credit, in rows, with which the search by key starts. It is lower if the read has few revisions. The search of a
+narrow range completes within it, so that no revision is scanned."""
 STEP_ROWS = 200
 """The most rows that the search by key reads in one step."""
 ROW_BYTES: Final = 256
@@ -32,14 +35,15 @@ ROW_BYTES: Final = 256
 SKIPPED_MAX = 4
 """The number of unneeded versions of a key after which the search seeks past the others."""
 POSITIONS_MAX = 10_000
-"""The number of positions that a search keeps. It drops the newer ones when it has found twice as many or is complete,
-and the read then ends early, at the last one kept."""
+"""The most positions of selected changes that the search keeps. The newer ones are dropped when it has found twice as
+many or is complete, and the read then ends early, at the revision of the last one kept."""
 
 _RANGE: Final = struct.Struct("<II???")
 
 
 class Selected(NamedTuple):
-    """The wanted changes of the keys in [start, end). An empty `end` means unbounded."""
+    """A key range [start, end) whose changes are wanted. An empty `end` means unbounded. The flags say whether puts,
+    deletions and previous values are wanted."""
 
     start: bytes
     end: bytes
@@ -72,7 +76,9 @@ def unpack(packed: bytes) -> list[Selected]:
 
 
 class SelectedHistory:
-    """One read of the revisions from `first` to `last`. It is complete when `covered` has reached `last`."""
+    """One read of the selected changes of revisions `first` to `last`. `covered` is the revision up to which they have
+    been returned, and the read is complete when that has reached `last`. The read lowers `last` if it finds too many
+    changes."""
 
     def __init__(
         self, engine: Engine, tombstones: RangeTombstones, selection: Sequence[Selected], first: int, last: int

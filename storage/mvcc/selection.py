@@ -1,4 +1,5 @@
-"""The filters and the sort order of a RangeRequest. Both work on encoded KeyValues and briefs. Pure."""
+"""The filters and the sort order of a RangeRequest. Both work on encoded KeyValues. Except for a sort by value, they
+also accept briefs, which lack the value (storage.key_values). Pure."""
 
 from __future__ import annotations
 

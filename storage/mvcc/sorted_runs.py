@@ -22,8 +22,8 @@ def _size(pair: _Pair) -> int:
 
 
 class SortedRuns:
-    """Collects items, and returns the `limit` with the lowest ranks or, with `backwards`, the highest. Ties stay in the
-    order in which they were added."""
+    """Collects items, and returns the `limit` items with the lowest sort keys (*ranks*) or, with `backwards`, the
+    highest. Ties stay in the order in which they were added."""
 
     def __init__(self, limit: int, backwards: bool) -> None:
         self._limit = min(limit, 1 << 62)

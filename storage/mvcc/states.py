@@ -1,5 +1,9 @@
 """What a read runs against: the protocols of a keyspace at one moment, the cursors through which a state supplies its
-keys in batches, and the latest committed state. Pure.
+keys in batches, and the latest committed state.
+
+A lookup returns a *handle*, which `State.load` turns into the KeyValue, so that values are read only when needed. A
+*brief* is a large KeyValue without its value (storage.key_values). A `k` row holds a key's latest KeyValue
+(storage.row_keys). Pure.
 """
 
 from __future__ import annotations
@@ -20,8 +24,8 @@ for a skipped row, so that the caller can account for the work."""
 SKIPS_PER_KEY: Final = 4
 """The number of skipped rows that cost as much as one returned key."""
 _LOAD_KEYS: Final = 16
-"""How many handles are loaded at once, unless the last values were large. A batch can exceed its size limit by this
-many values."""
+"""How many KeyValues EntryBatches loads at once. After large values, it loads one at a time. A batch can exceed its
+size limit by this many values."""
 
 
 class State(Protocol):
@@ -107,8 +111,8 @@ class Batches:
 
 
 class ValueBatches(Batches):
-    """Batches of the engine's values, unchanged. `keys` covers the same rows;
-    it lets `rest` avoid reading their values."""
+    """Batches of KeyValues that come directly from the engine's iterator `values`. `keys`, if given, iterates over the
+    keys of the same rows, so that `rest` need not read their values."""
 
     def __init__(self, values: Values, keys: Iterator[bytes] | None) -> None:
         super().__init__()
@@ -180,7 +184,8 @@ class LatestState:
     but `load` must come before the next write.
 
     Args:
-      ending: the keys of these leases are deleted, although their rows still exist (RangeTombstones.ending).
+      ending: ended leases, each with the revision that ended it. Their keys count as deleted, although the rows still
+        exist (RangeTombstones.ending).
       key_counts: the counts for this state, if available.
     """
 
@@ -233,8 +238,8 @@ class LatestState:
         return None if self._key_counts is None or self._ending else self._key_counts.count(start, end)
 
     def tail_start(self, start: bytes, end: bytes | None, count: int) -> bytes:
-        """A key such that [key, end) has more than `count` keys, or else `start` (KeyCounts.tail_start). Call it only
-        if the method `count` does not return None for the range."""
+        """A key from which a scan finds the last `count` keys of [start, end): one such that [key, end) has more than
+        `count` keys, or else `start`. Call it only if the method `count` does not return None for the range."""
         assert self._key_counts is not None
         return self._key_counts.tail_start(start, end, count)
 

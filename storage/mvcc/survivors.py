@@ -3,12 +3,15 @@
     h   jobs/07 (run 3)   jobs/1c (run 1)   jobs/2e (run 2)   jobs/90 (run 1) ...    every key that the prefix has had
     r   ... tombstone of run 1 │ puts of run 2 │ tombstone of run 2 ...              the keys of one run are together
 
+The example is a program that fills the prefix jobs/ in each run, and then deletes it with a *range tombstone*, a single
+change. Table `h` has the changes by key, and `r` by revision (storage.row_keys).
+
 A key in the range of a tombstone exists only if it was put after it. So the `r` rows from the tombstone to the state's
 revision name all *survivors*, and without a tombstone before that revision, the `r` rows from the beginning do. These
 rows also have the changes of all other keys, so which way is cheaper is not known in advance. The scan therefore
-begins in `h`, and each key that it visits in vain pays for a few `r` rows. Once those are complete, it seeks from
-survivor to survivor. It costs a small multiple of the cheaper way. A part of the range with an older tombstone needs
-the `r` rows before those too, and pays for them itself.
+begins in `h`, and each key that it visits in vain earns it the *credit* to read a few `r` rows. Once it has read them
+all, it seeks from survivor to survivor. It costs a small multiple of the cheaper way. A part of the range with an older
+tombstone also needs earlier `r` rows, and must earn the credit for them itself.
 
 The survivors only guide the scan: `h` decides what exists. Giving up is therefore always correct. Pure.
 """
@@ -32,8 +35,8 @@ _KEY_BYTES: Final = 80
 
 
 class Survivors:
-    """Tells one scan of the `h` rows in [low, high) which keys it can skip. The scan reads the state after the change
-    with the `r` key `last`, and `before` covers the tombstones up to that change."""
+    """Tells one scan of the `h` rows in [low, high) which keys it can skip. The scan reads the keyspace as it was after
+    the change with the `r` key `last`. `before` is the index of the range tombstones up to that change."""
 
     def __init__(
         self, engine: Engine, tombstones: RangeTombstones, before: Coverage, low: bytes, high: bytes, last: bytes
@@ -44,7 +47,7 @@ class Survivors:
         self._position = low
         self._high = high
         self._last = last
-        self._ever = tombstones.coverage()  # only misses in these ranges count
+        self._ever = tombstones.coverage()  # all tombstones; only keys in their ranges earn credit
         self._reached = last + b"\0"  # the `r` rows from this key on are collected
         self._goal = b""  # the start of `_rows`, which end at `_reached`
         self._rows: Iterator[tuple[bytes, bytes]] | None = None
@@ -87,7 +90,8 @@ class Survivors:
         return min(heap[0], end) if heap else end
 
     def _begin(self, since: bytes) -> None:
-        """Open the `r` rows from `since` on, once the credit suffices for one row of each revision."""
+        """Open a scan of the `r` rows from `since` up to those already collected, if the credit suffices for one row of
+        each of their revisions. Gives up if a compaction may have deleted some of them."""
         self._rows = None
         swept = self._tombstones.sweep_target
         if self._last < row_keys.revision_key(swept, row_keys.SUB_MAX):

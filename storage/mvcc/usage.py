@@ -1,8 +1,9 @@
 """The space that keys occupy, for each child of a folder, in pages (storage.mvcc.pages).
 
-Only `h` rows are read. Each has the size of its change, as store_state.State.size counts it. A key's first row is
-*live* unless the key is deleted. All other rows are *history*, including the compacted ones that the sweep has not yet
-freed. So all rows together, plus CHANGE_BYTES for each range tombstone, add up to State.size.
+Only `h` rows are read, which list each key's changes, newest first (storage.row_keys). Each has the size of its change,
+as store_state.State.size counts it. A key's first row is *live* unless the key is deleted. All other rows are
+*history*, including the compacted ones that have not been freed yet. So all rows together, plus CHANGE_BYTES for each
+range tombstone, add up to State.size.
 
 A page can end among the rows of one key. The cursor is the position of the next row, or zeros to begin with the key's
 newest row, followed by the key. Pure.
@@ -43,8 +44,8 @@ def page(
     cursor: bytes,
     largest: int,
 ) -> pb.UsageResponse:
-    """One page of space usage in `ranges`, which are sorted and disjoint: the sums for each child (pages.child), and
-    the `largest` keys by size."""
+    """One page of space usage in `ranges`, which are sorted and disjoint, from `cursor` on. It has the sums for each
+    key or folder directly below the parent, whose name is `depth` bytes long, and the page's `largest` biggest keys."""
     keys, following = _measure(engine, tombstones, ranges, cursor)
     response = pb.UsageResponse(cursor=following)
     for total in _children(keys, depth, separator):
