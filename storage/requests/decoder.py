@@ -95,7 +95,7 @@ class _Decoder:
     def txn(self, end: int, depth: int, ops_max: int) -> Txn:
         decoded = Txn([], [], [])
         while self._at < end:
-            if depth >= DEPTH_MAX:  # an even limit, so the request inside an operation is within it too
+            if depth >= DEPTH_MAX:  # depth and the limit are even, so an operation's request is within it too
                 raise errors.Malformed
             tag = self._number(end)
             if tag == _TXN_COMPARE:

@@ -26,6 +26,9 @@ segments only after one, and deleted data is freed only after one.
 The names in lower case belong to DiskSizes, and shrink with a small disk. The WAL's sizes never do, because a segment
 must hold the largest entry of any member. None of these sizes affects the result of an entry.
 
+The *reserve* is free space that ordinary writes leave untouched. The *reserve file* occupies as much again, and is
+deleted to make space for the work that recovers from a full disk. The *sweep* deletes the rows of compacted revisions.
+
 `kvorumctl check health` and the alerts warn earlier, from the metric kvorum_disk_headroom_bytes. Pure.
 """
 
@@ -94,8 +97,8 @@ class DiskSizes:
 
         next_segment = 0 if self.is_small else SEGMENT_BYTES
         self.reserve_file_headroom = 2 * reserve + next_segment
-        """The space for writes that the disk must have before the reserve file is created, so that the file does not
-        make it full."""
+        """How much space must still be available for writes before the reserve file is created, so that the file does
+        not make the disk full."""
         self.transfer_free_bytes = 2 * (reserve + next_segment)
         """The space that a received snapshot must leave free, so that the member accepts writes afterwards."""
 
@@ -122,7 +125,8 @@ class DiskSizes:
 
 
 def rewrite_bytes(file_bytes: int, blob_bytes: int, uncompressed_blob_bytes: int = 0, mean_key_bytes: int = 0) -> int:
-    """The space to keep for rewriting a store with `file_bytes` of files, of which `blob_bytes` are blob files.
+    """The disk space to keep free so that a store can still delete data and reclaim its space. The store has
+    `file_bytes` of files, of which `blob_bytes` are blob files, where RocksDB keeps large values.
 
     Deleted data leaves the disk only when RocksDB has rewritten its files, and it writes the new ones before it deletes
     the old ones. Half of their size is enough to rewrite the rest after half of the data is deleted.
@@ -132,9 +136,9 @@ def rewrite_bytes(file_bytes: int, blob_bytes: int, uncompressed_blob_bytes: int
     compression. A quarter is added, because each flush and each new file also repeats keys: in RocksDB's MANIFEST, and
     in the sweep's position.
 
-    A lease adds a third copy to the tables. One request's deletions and their sweep put up to four copies of each key
-    into level 0, which RocksDB cannot rewrite in steps. Space is added for both. `mean_key_bytes`, of the tables' rows,
-    keeps it small for keys of ordinary length.
+    A lease adds a third copy of a key to the tables. One request's deletions and their sweep put up to four copies of
+    each key into level 0, which RocksDB cannot rewrite in steps. Space is added for both, in proportion to
+    `mean_key_bytes`, the mean key size in the tables, so it is small for keys of ordinary length.
     """
     blobs = max(blob_bytes, uncompressed_blob_bytes)
     tables = file_bytes - blob_bytes

@@ -15,6 +15,9 @@ small that ordinary clients were refused. Watchers, leases, sessions and connect
 A size decides how fast a member is, and which of its own clients wait or are refused. It never decides the result of a
 log entry, because members differ in memory. The limits that do are constants (storage/mvcc/limits.py).
 
+A member consists of several processes. The *gateways* hold the clients' connections, and pass requests on to the
+*apply* process, which owns the store, and to the *watch* process.
+
 SIZES has the values of this process. Its main() calls cluster.runtime.memory_limit.fit before anything is built, so
 read an attribute when it is needed, and not at import. Pure.
 """
@@ -39,7 +42,8 @@ MINIMUM_BYTES = 192 * MIB
 takes about 150 MiB. The rest is for the code."""
 LARGE_BYTES = 5 * GIB
 WRITE_RESPONSE_BYTES = 64 * MIB
-"""The stored data that a write may return on any member (storage.mvcc.limits.RETURNED_BYTES_MAX)."""
+"""The most stored data that the response to a write may contain. It is the same on every member
+(storage.mvcc.limits.RETURNED_BYTES_MAX)."""
 
 
 @dataclass
@@ -52,8 +56,8 @@ class Sizes:
     # ---- caches
 
     value_cache: int
-    """The size of the cache for values of 1 KB or more. The kernel caches their files too,
-    so it is the first to shrink."""
+    """The size of the cache for values of 1 KB or more. The kernel caches their files too, so this cache is the first
+    to shrink when memory is short."""
     block_cache: int
     """The size of RocksDB's cache for indexes, filters and small values."""
     memtable: int
@@ -74,23 +78,24 @@ class Sizes:
     building: int
     """The budget for responses that are still being built. Beyond it, they are completed one at a time."""
     response: int
-    """The size limit of the response to a read. A response is in apply and in a gateway at once, so it takes twice as
-    much memory."""
+    """The size limit of the response to a read. The apply process and a gateway hold a response at the same time, so it
+    takes twice as much memory."""
     unread_max: int
-    """The hard limit on unread responses, beyond which clients are disconnected. One more response fits when `unread`
-    is nearly full."""
+    """The hard limit on responses that clients have not read yet, beyond which clients are disconnected. It leaves
+    space for one more large response when the budget `unread` is nearly used up."""
     requests: int
     """The budget for requests that wait to be served. Beyond it, requests are refused, so it has a high floor."""
     passed: int
-    """The budget for large requests that the gateways have passed on. Beyond it, gRPC clients wait, before any request
-    is refused."""
+    """The budget for large requests that the gateways have passed on to the apply process. Beyond it, gRPC clients must
+    wait to send more. It is far below `requests`, so they wait before any request is refused."""
     unsent: int
     """The budget for requests that wait in a gateway to be sent to the apply or watch process."""
     arriving: int
     """The budget for partly received requests in a gateway, for each protocol. From half of it on,
     gRPC clients wait."""
     arriving_max: int
-    """How far `arriving` grows for many streams or large requests (cluster/gateway/limits.py)."""
+    """How far a gateway raises the budget `arriving` if the settings allow many streams or large requests. It goes
+    further only if a single connection needs that (cluster/gateway/limits.py)."""
     streams: int
     """The number of calls per connection whose incomplete requests are budgeted, regardless of
     --max-concurrent-streams."""
@@ -118,8 +123,8 @@ class Sizes:
     # ---- snapshots
 
     exports: int
-    """The number of snapshots that clients can fetch concurrently. Each has a process, and takes one of the 64 slots of
-    apply's poller."""
+    """The number of snapshots that clients can fetch concurrently. Each is exported by a process of its own, whose
+    socket takes one of the 64 slots of the apply process's poller."""
     transfer_window: int
     """The limit on the pieces of a snapshot that are in flight from another member."""
     import_memtable: int
@@ -162,9 +167,10 @@ def derive(
     request_bytes: int = 0,
     gateways: int = 1,
 ) -> Sizes:
-    """The sizes for a member that may use `limit` bytes of memory. The other arguments are its settings, which take
-    precedence: a cache of a given size changes the room for peaks, and a value as large as a request can always be read
-    and watched."""
+    """The sizes for a member that may use `limit` bytes of memory. The other arguments are the member's settings, which
+    take precedence. A given `block_cache` or `value_cache` is used as it is, which changes the room for peaks.
+    `request_bytes` is the largest allowed request: a value of that size can always be read and watched. `gateways` is
+    the number of gateway processes."""
     spare = max(limit - FIXED_BYTES - GATEWAY_BYTES * max(gateways - 1, 0), 0)
     if value_cache is None:
         value_cache = _between(2 * MIB, spare // 8, 128 * MIB)

@@ -66,7 +66,8 @@ class Alarms:
         rows = {_unpacked(key[len(_ALARM) :]): value for key, value in engine.scan(_ALARM, _ALARM_END)}
         self._set_active(frozenset(rows))
         self.by_quota = {member: pb.QuotaExcess.FromString(value) for (_, member), value in rows.items() if value}
-        """The NOSPACE alarms that a quota has raised, by member. The dict is replaced, never modified."""
+        """The QuotaExcess of each member whose NOSPACE alarm was raised by its quota, and not by an operator. The dict
+        is replaced, never modified."""
 
     def is_active(self, type: int, member: int) -> bool:
         return (type, member) in self.raised
@@ -116,9 +117,12 @@ class Changes:
         """Whether an active alarm rejects some requests."""
 
     def apply(self, request: pb.AlarmRequest) -> bytes:
-        """Activate, deactivate or list alarms. Returns the AlarmResponse without its header: the alarm that was
-        activated or deactivated, or none if the alarm to deactivate was not active. Activating an active alarm succeeds
-        and keeps it active."""
+        """Activate, deactivate or list alarms. Returns the AlarmResponse without its header: the listed alarms, the
+        alarm that was activated or deactivated, or none if nothing was deactivated.
+
+        Activating an active alarm succeeds and keeps it active. An automatic deactivation names the QuotaExcess that it
+        is meant for. If that has `agreed` set and is no longer the stored one, the alarm stays.
+        """
         alarm = (request.alarm, request.memberID)
         stored = self.by_quota.get(request.memberID) if request.alarm == NOSPACE else None
         excess = request.excess if request.alarm == NOSPACE and request.excess.quota else None

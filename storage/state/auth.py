@@ -118,15 +118,18 @@ def _added(auth: Auth, changes: _Users) -> Mapping[str, int]:
 
 
 def is_replaced(auth: Auth, name: str, revision: int) -> bool:
-    """Whether the user who had this name at that auth revision has been deleted, and another one has the name now.
-    Members can disagree about this, so the outcome of a log entry must not depend on it."""
+    """Whether the user `name` was added after auth revision `revision`, so that credentials from that revision belong
+    to an earlier user of the same name. Members can disagree about this, because `Auth.added` is not stored, so the
+    outcome of a log entry must not depend on it."""
     return auth.added.get(name, 0) > revision
 
 
 NODE = "\0"
-"""The pseudo user name of a member's own processes in the watch process. No real user can have it."""
+"""The pseudo user name under which a member's own processes act, for example towards the watch process. No real user
+can have it."""
 NOBODY = "\0\0"
-"""The pseudo user name in the watch process for a certificate that names no user. No real user can have it."""
+"""The pseudo user name under which the watch process knows a client whose certificate names no user. No real user can
+have it."""
 
 
 def packed(auth: Auth) -> bytes:
@@ -162,7 +165,8 @@ def login(auth: Auth, request: pb.Login) -> None:
 
 
 def new_token(auth: Auth, prefix: str, index: int) -> str:
-    """The token that log entry `index` issues. Its signature proves to a lagging member that the entry exists."""
+    """The auth token that the login in log entry `index` issues: `prefix`, a signature made with the cluster secret,
+    and the index. The signature proves to a member that has not applied the entry yet that it exists."""
     return f"{prefix}{_signature(auth, prefix, index)}.{index}"
 
 

@@ -3,7 +3,11 @@
     r        5.0   6.0  6.1           7.0
     journal      5:time      6:lease ended      7:compacted
 
-Events are passed on unparsed. They are read for as long as the sweep has not reached them, even if they are compacted.
+An `r` row holds one event of a key, by revision and sub-revision. The *journal* holds all other changes, such as those
+of leases and users. A *history* is one unbroken journal, and has an ID (storage.state.journal). A client continues the
+feed from the *position* in its last response.
+
+Events are passed on unparsed. Compacted events are read too, until their rows are deleted in the background.
 
 A history's ID cannot reveal that all data directories were replaced by older copies. So a position also has checksums
 of the last event and journal row before it, and is refused if they differ here, or if this store has not come that far.
@@ -28,7 +32,8 @@ from storage.store_state import State
 BYTES_MAX: Final = 1 << 20
 EVENTS_MAX = 10_000
 ROWS_MAX = 1000
-"""The most journal rows in one response. With BYTES_MAX and EVENTS_MAX, it lets a response be built in one slice."""
+"""The most journal rows in one response. With BYTES_MAX and EVENTS_MAX, it keeps a response so small that it can be
+built at once without delaying other requests."""
 
 _CURSOR: Final = struct.Struct(">QQIII")
 """The layout of ChangePosition.cursor: the offset of the next journal row; the offset and checksum of the previous one;
@@ -91,7 +96,8 @@ class ChangeFeed:
                 break
             if size >= max_bytes or rows >= ROWS_MAX:
                 return self._response(parts, True)
-            # The row goes with the events before it, so that no response ends between a lease's keys and its end.
+            # Send the row in one response with the events before it. Otherwise a response could end between the
+            # deletion of a lease's keys and the end of the lease.
             until = _count_upto(events, revision, at + revision - here.revision)
             if until > at:
                 parts.append(self._pass_events(events[at:until]))
@@ -124,7 +130,8 @@ class ChangeFeed:
         self._row_crc = crc32(row)
 
     def _pass_events(self, events: list[bytes]) -> bytes:
-        """Move past the next events, and return them as a ChangeList."""
+        """Advance the position past `events`, which must directly follow it, and return them as an encoded
+        ChangeList."""
         here = self._position
         here.revision, here.sub_revision, self._event_sub = self._position_after(events)
         self._event_crc = crc32(events[-1])
@@ -134,7 +141,9 @@ class ChangeFeed:
         return encoded
 
     def _position_after(self, events: list[bytes]) -> tuple[int, int, int]:
-        """The position's revision and sub-revision after these next events, and the last event's sub-revision."""
+        """Compute where the position would be after `events`, which must directly follow it. Returns the last complete
+        revision, how many events of the next revision are passed, and the last event's sub-revision. Raises
+        HistoryChanged if `events` is empty although the store has a later revision."""
         here = self._position
         if not events:
             if here.revision < self._state.revision:  # the next event does not exist
@@ -158,7 +167,7 @@ class ChangeFeed:
         sub = position.sub_revision
         if revision < 1 or len(position.cursor) not in (0, _CURSOR.size) or (sub and not position.cursor):
             raise errors.Malformed
-        main = revision + (sub > 0)  # of the last event before the position
+        main = revision + (sub > 0)  # the revision of the last event before the position
         if position.history != self._journal.history or position.index > state.applied or main > state.revision:
             raise errors.HistoryChanged
         self._position.CopyFrom(position)
@@ -184,8 +193,9 @@ class ChangeFeed:
             raise errors.HistoryChanged
 
     def _seek_entry(self, index: int, revision: int) -> None:
-        """Move past the last row of the entries up to `index`, after which the store had `revision`. Without an
-        index, move past the last row before the next revision."""
+        """Find the journal offset for a position that has no cursor, by a binary search, and move there. That is past
+        the rows of the log entries up to `index`, after which the store had `revision`. If `index` is 0, it is past the
+        rows up to `revision`. Raises ChangesDropped or HistoryChanged."""
         column, bound = (0, revision) if not index and revision > 1 else (1, index)
         low, high = self._journal.start, self._journal.end
         before: tuple[int, bytes] | None = None
@@ -197,7 +207,7 @@ class ChangeFeed:
             else:
                 before = (journal.row_offset(row[0]), row[1])
                 low = before[0] + len(row[1])
-        if before is None:  # it is trimmed, or the history began later
+        if before is None:  # the row was trimmed from the journal, or the history began later
             raise errors.ChangesDropped
         if ROW_HEAD.unpack_from(before[1])[0] > revision:
             raise errors.HistoryChanged

@@ -7,6 +7,10 @@ All changes of one record share the next revision; `revision` advances when the 
 keys or bytes is stored as a single change (storage/mvcc/range_tombstones.py). This is the general path. The fast path
 (storage.state.fast_writes) writes the same bytes.
 
+A *record* is one request in a log entry. A *brief* is a large KeyValue without its value (storage.key_values). The
+*lease index* lists the keys of each lease. After a range tombstone it has stale entries, until storage.state.cleaning
+deletes them in the background.
+
 Most operations on a single key need only its metadata, which the key cache holds. Stored values are processed one at a
 time. They are retained only for a response (bounded by storage.mvcc.limits) and for watchers
 (up to SIZES.previous_values). Pure.
@@ -116,7 +120,8 @@ class Changes:
         self.journal = Journal(journal, self.batch)
         self.changes: list[Change] = []
         self.visits: list[row_keys.Visit] = []
-        """The current entry's changes that delete a key or replace its value."""
+        """The current entry's changes that delete a key or replace its value. They are stored, so that a compaction can
+        find what they made obsolete."""
         self.tombstones: list[RangeTombstone] = []
         self.auth = auth
         self.sessions = sessions
@@ -132,7 +137,8 @@ class Changes:
         self.returned = 0
         """The bytes of stored data in the responses to the current entry."""
         self.proposer = (0, 0)
-        """The member and epoch that proposed the current entry."""
+        """The ID of the member that proposed the current entry, and its epoch, which identifies one start of the
+        proposing process."""
         self.needs_results = True  # callers on this member wait for the current entry's results
         self._limited = False  # storage.mvcc.limits apply to the current entry
         self._one_by_one = False  # the current entry must not create range tombstones
@@ -151,7 +157,8 @@ class Changes:
     # ---- users
 
     def user(self) -> str:
-        """The name of the current user, or "" while auth is disabled. Raises the errors that ask for a new login."""
+        """The name of the current user, or "" while auth is disabled. Raises UserEmpty if the entry has named no user,
+        and AuthOldRevision if users or roles have changed since the user was authenticated."""
         if not self.auth.on:
             return ""
         principal = self.principal
@@ -198,7 +205,8 @@ class Changes:
 
     @property
     def meter(self) -> Meter:
-        """The meter of the steps that build the response to the current request."""
+        """The Meter that counts the work and memory of the current request's response, if that is built in slices after
+        the commit."""
         if self._meter is None:
             self._meter = Meter()
         return self._meter
@@ -250,8 +258,8 @@ class Changes:
             return self._indexed_meta(key)[0]
 
     def _indexed_meta(self, key: bytes) -> tuple[KeyMeta, int]:
-        """The metadata that a stored key's `h` row gives, which lacks `version` and `create`, and the sub-revision of
-        that row."""
+        """A stored key's metadata from the history index (its newest `h` row), without reading its value, and the
+        sub-revision of that change. `version` and `create` are 0, because the index lacks them."""
         revision_key = HistoricalState(self._engine, self._stored, self._base).find(key)
         if revision_key is None:
             return _ABSENT, 0
@@ -264,8 +272,9 @@ class Changes:
         return KeyMeta(0, 0, main, row_keys.lease_in_history(head), size), sub
 
     def versions(self, start: bytes, end: bytes | None) -> Iterator[int]:
-        """The key size of each change in [start, end) since the compaction point. Compacted changes are excluded,
-        because members sweep them at different times."""
+        """Yield the length of the key for each change in [start, end) after the compaction revision, from which the
+        cost of a historical scan is computed. Compacted changes are excluded, because members free them at different
+        times."""
         upper = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
         for row in self._engine.scan_keys(row_keys.history_start(start), upper):
             if row_keys.history_position(row)[0] > self.compacted:
@@ -277,8 +286,8 @@ class Changes:
                     yield len(key)
 
     def changed_keys(self, start: bytes, end: bytes | None) -> Iterator[int]:
-        """The size of each key in [start, end) that has changed since the compaction point. Unlike `versions`, it
-        counts each key once."""
+        """Yield the length of each key in [start, end) that has changed after the compaction revision, from which the
+        cost of a historical scan is computed. Unlike `versions`, it counts each key once."""
         uncommitted = {
             protobuf.event_key(change.event)
             for change in self.changes
@@ -362,7 +371,8 @@ class Changes:
         return b""
 
     def keep_prev(self, kv: bytes) -> bytes:
-        """Count a previous value against SIZES.previous_values, and return it."""
+        """Count a previous value that is kept for watchers, and return it. Once the total exceeds
+        SIZES.previous_values, `with_prev` is turned off for the rest of the transaction, and `prev_dropped` is set."""
         self._prev_bytes += len(kv)
         if self._prev_bytes > SIZES.previous_values:
             self.with_prev = False
@@ -370,7 +380,8 @@ class Changes:
         return kv
 
     def _store(self, key: bytes, value: bytes, lease: int, previous: KeyMeta, before_record: bytes) -> None:
-        """Write a put's rows. `previous` describes the key now; `before_record` is its KeyValue before this record."""
+        """Add a put to the batch, the key cache, the overlay and the list of changes. `previous` describes the key now;
+        `before_record` is its KeyValue before this record."""
         main = self.revision + 1
         create = previous.create if previous.size else main
         version = previous.version + 1
@@ -436,7 +447,8 @@ class Changes:
         return ONE_DELETED
 
     def _needs_tombstone(self, too_many: bool, size: int) -> bool:
-        """Whether a deletion that has found `size` bytes so far must become a range tombstone."""
+        """Whether a deletion must become a range tombstone, because it has found `too_many` keys or because the `size`
+        bytes that it has found exceed the entry's limit."""
         if self._one_by_one:
             return False
         return too_many or (self._limited and size > limits.DELETION_BYTES)
@@ -456,8 +468,8 @@ class Changes:
 
     def _remove_all(self, keys: list[bytes], prevs: list[bytes] | None, mods: list[int] | None) -> None:
         """Delete distinct, existing keys that are already detached from their leases. `prevs` are their KeyValues
-        before this record, or None if they are not needed. `mods` are their mod revisions,
-        if every member knows them."""
+        before this record, or None if they are not needed. `mods` are their mod revisions, which are stored so that a
+        compaction finds the deleted values faster. It must be None unless every member knows them."""
         main = self.revision + 1
         batch = self.batch
         changes = self.changes
@@ -481,7 +493,8 @@ class Changes:
         self._sub += count
 
     def _delete_range(self, key: bytes, end: bytes | None, prev_kv: bool) -> Pieces | Steps[Pieces]:
-        """Delete a range with one range tombstone."""
+        """Delete a range with one range tombstone. Returns the steps that build the response from the keys as they were
+        before, or an empty response if this member builds none."""
         response: Pieces | Steps[Pieces] = []
         if self.responds:
             overlay = self.overlay
@@ -545,8 +558,8 @@ class Changes:
         return bool(self.tombstones or self._stored.unclean)
 
     def _lease_keys(self, id: int) -> Iterator[bytes]:
-        """The keys of a lease in order, without stale index entries. The progress of cleaning must not
-        affect what is written."""
+        """The keys of a lease in order, without stale index entries. Members delete those at different times, so they
+        must not affect what is written."""
         listed = self.leases.keys(id)
         return self._existing_keys(id, listed) if self._unclean else listed
 
@@ -555,7 +568,8 @@ class Changes:
             yield from self._not_deleted(id, keys)
 
     def _not_deleted(self, id: int, keys: list[bytes]) -> list[bytes]:
-        """Filter a run of a lease's index entries down to the keys that no range tombstone has deleted."""
+        """Filter `keys`, which are consecutive entries of the index of lease `id`, down to those that no range
+        tombstone has deleted."""
         for tombstone in (*self._stored.unclean, *self.tombstones):
             if tombstone.lease == id:
                 keys = self._held(id, keys)
@@ -610,8 +624,8 @@ def _existing(entries: Entries) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _started(steps: Steps[Pieces], meter: Meter) -> Steps[Pieces]:
-    """Run a short first slice of `steps`, and return the rest. A short range thus closes its cursor at once; an open
-    cursor pins values of any size."""
+    """Run a short first slice of `steps` now, and return steps that do the rest. A short range is thus finished at once
+    and closes its cursor, which would otherwise hold a value of any size in memory until after the commit."""
     meter.restart()
     try:
         next(steps)

@@ -3,6 +3,9 @@
     for a range     the lease index entries of the deleted keys (storage.state.leases)
     for a lease     the lease's index entries, and the `k` rows of its keys
 
+A range tombstone deletes many keys as one change. The lease index lists the keys of each lease, and a `k` row holds a
+key's latest value.
+
 Readers ignore these rows, so no read depends on the progress of cleaning, and a key can be put again before it is
 cleaned. A step assumes nothing about an index entry: the key belongs to the lease only if its KeyValue names the lease.
 Cleaning can therefore simply restart after a crash. The last step marks the tombstone as clean in the same batch.
@@ -33,10 +36,11 @@ def step(
     when the tombstone is clean.
 
     Args:
-      ending: RangeTombstones.ending.
+      ending: the ended leases whose keys may still have rows, each with the revision that ended it.
       cursor: the result of the previous step, or b"" for the first.
-      by_index: the tombstone is a lease's, and the index still has all its keys. Otherwise its list must be complete.
-        Must be the same for all steps of a tombstone.
+      by_index: find the keys in the lease index, which is possible only for the tombstone of a lease whose entries are
+        all still there. Otherwise they come from the tombstone's list of deleted keys, which must be complete. Must be
+        the same for all steps of a tombstone.
     """
     if by_index:
         after = _by_index(engine, batch, tombstone, ending, cursor)

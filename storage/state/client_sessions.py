@@ -5,6 +5,9 @@
                                    the last block of results, if it is small
     t | session | first ID u64  -> any other block (storage.state.result_blocks); the ID is big-endian
 
+A client numbers the writes of its session with *IDs*. A *block* holds the IDs and results of several writes.
+`forgotten` is the ID up to which they are no longer kept.
+
 A write is applied only if its session exists, its ID is above `forgotten`, and no block has the ID. An ID leaves the
 blocks only when `forgotten` has reached it, `forgotten` never falls, and the name of an ended session is never used
 again. So no write is applied twice, whatever the limits below remove.
@@ -69,7 +72,8 @@ class ClientSession:
         self.used_period = used_period
         self.blocks: list[Block] = []
         self.unstored: list[Block] = []
-        """The blocks that have no row of their own, including some that were removed since."""
+        """The blocks that have no row of their own in the store: the new ones, and a last block that is stored in the
+        session's row. The list can also hold blocks that have been removed from `blocks` since the last write."""
         self.size = 0
 
     @property
@@ -170,8 +174,9 @@ class ClientSessions:
     # ---- results
 
     def record(self, session: ClientSession, ids: list[int], results: list[Result]) -> None:
-        """Store the results of new writes. Call `use` first. The IDs must ascend, and if there are several, all must be
-        above `session.highest`."""
+        """Store the results of new writes, and discard older results if the session or the whole table then exceeds its
+        size limit. Call `use` first. The IDs must ascend, and if there are several, all must be above
+        `session.highest`."""
         blocks = session.blocks
         first = ids[0]
         at = len(blocks)
@@ -187,7 +192,8 @@ class ClientSessions:
             self._evict_results()
 
     def drop_data(self, session: ClientSession, size: int = 0) -> None:
-        """Drop the responses that contain stored data, oldest first, until the session has at most `size` bytes."""
+        """Drop the session's responses that contain stored data, oldest first, until it has at most `size` bytes or
+        none is left. The IDs stay, so a retry of such a write gets an error and is not applied again."""
         for at in range(len(session.blocks)):
             if session.size <= size:
                 break
@@ -250,9 +256,9 @@ class ClientSessions:
         return by_owner
 
     def _evict_sessions(self) -> None:
-        """Close a sixteenth of SESSIONS_MAX sessions: the least recently used ones of the users who have the most. A
-        user's sessions that never wrote go first while they are the majority, so a flood of opens does not displace
-        those that have results."""
+        """Make space for new sessions by closing SESSIONS_MAX / 16 of them. Each time, the user who has the most loses
+        the least recently used one. A user's sessions that never wrote go first while they are at least half, so a
+        flood of opens does not displace those that have results."""
         queues: dict[str, tuple[list[ClientSession], list[ClientSession]]] = {}
         owners: list[tuple[int, str]] = []
         for owner, sessions in self._by_owner().items():
@@ -269,8 +275,8 @@ class ClientSessions:
             heapq.heapreplace(owners, (count + 1, owner))
 
     def _evict_results(self) -> None:
-        """Halve the largest sessions of the users who keep the most bytes,
-        until the total is at most 7/8 of TOTAL_BYTES_MAX."""
+        """Discard results until all sessions together take at most 7/8 of TOTAL_BYTES_MAX. Each round halves the
+        largest session of the user who keeps the most bytes."""
         queues: dict[str, list[tuple[int, int, bytes]]] = {}
         owners: list[tuple[int, str]] = []
         for owner, sessions in self._by_owner().items():

@@ -24,9 +24,10 @@ class Commit:
         self.changes: list[Change] = txn.changes
         """The changes of keys, in order."""
         self.prev_dropped: bool = txn.prev_dropped
-        """Whether the previous values were too large to keep, so that some changes lack them."""
+        """Whether the keys' previous values, which are kept for watchers, grew too large, so that some of `changes`
+        lack them."""
         self.damage: StoreDamaged | None = txn.damage
-        """The error for damage that the transaction found but was not affected by, or None."""
+        """The error for a damaged stored value that the transaction met but could do without, or None."""
         self.keys_changed = bool(txn.overlay.recent.created.keys or txn.overlay.recent.deleted.keys)
         """Whether keys were created or deleted, other than by a range tombstone."""
         self.range_tombstones: list[RangeTombstone] = txn.tombstones
@@ -41,6 +42,7 @@ class Commit:
         self.memberships: list[tuple[int, bytes]] = txn.memberships
         """Index and data of each configuration entry."""
         self.full: bool = txn.full
-        """Whether the transaction reached its size limit."""
+        """Whether the transaction reached the cost in memory and time at which it should take no more entries
+        (WriteTxn.full)."""
         self.operations: Operations = txn.operations
         self.counts: RequestCounts = txn.counts

@@ -51,8 +51,9 @@ class Estimate:
     def delete(self, request: Delete) -> None:
         """Add the cost of a deletion.
 
-        Without prev_kv, storage.state.changes bounds the work of a range deletion. So only the keys that the same
-        request has already deleted count: they are still stored, and each further deletion visits them again.
+        A range deletion without prev_kv is charged only for the keys that it shares with the request's earlier range
+        deletions: those are still stored, and each further deletion visits them again. Its other work is bounded
+        anyway, because a large deletion is stored as a single change (storage.state.changes).
         """
         self._has_deleted = True
         if not request.range_end:
@@ -88,7 +89,8 @@ class Estimate:
         return common
 
     def range(self, request: Get) -> None:
-        """Add a range read. Its revision must be readable."""
+        """Add the cost of a range read: the keys that it examines or only counts, and those that it returns. Its
+        revision must be readable."""
         store = self._store
         key = request.key
         if request.is_plain:
@@ -112,11 +114,11 @@ class Estimate:
             return
         end = row_keys.exclusive_end(key, request.range_end)
         by_result = store.level >= RESULT_COSTS
-        if request.revision > 0:  # a scan of the past also visits deleted keys, and formerly every version
+        if request.revision > 0:  # a historical scan is also charged for changed keys; before level 4, per version
             for size in store.changed_keys(key, end) if by_result else store.versions(key, end):
                 if not self._cost.examine(0, limits.KEY_BYTES + size):
                     break
-        # After a deletion, other keys can be the first.
+        # After a deletion in this request, keys beyond the limit can move into the response, so all are examined.
         if by_result and (request.count_only or (returns_first_keys(request) and not self._has_deleted)):
             self._count(state, key, end)
             self._scan(state, request, 0 if request.count_only else request.limit)
@@ -124,8 +126,9 @@ class Estimate:
             self._scan(state, request)
 
     def _count(self, state: State, start: bytes, end: bytes | None) -> None:
-        """Add the cost of counting the keys in [start, end). A scan stops once the limit is exceeded, so a number from
-        the key counts is capped in the same way: all members must find the same cost."""
+        """Add the cost of counting the keys in [start, end). One member may know their number from its index of key
+        counts while another scans them, and a scan stops once the cost limit is exceeded. So the number is capped at
+        that point in both cases: all members must find the same cost."""
         count = state.count(start, end)
         count_max = limits.EXAMINED_BYTES_MAX // limits.COUNTED_BYTES + 1
         if count is None:

@@ -19,7 +19,8 @@ from storage.state.results import Result
 
 
 def prefetch(txn: Changes, keys: list[bytes]) -> None:
-    """Load the keys into the overlay, as far as its size limit allows, and cache their metadata."""
+    """Load the stored KeyValues of `keys` into the transaction's overlay, as far as its size limit allows, and put
+    their metadata into the key cache, where the C code looks for it."""
     overlay = txn.overlay
     cache = txn.cache
     try:  # noqa: SIM105 - `suppress` would be three interpreted calls
@@ -32,7 +33,8 @@ def prefetch(txn: Changes, keys: list[bytes]) -> None:
 
 
 def apply(txn: Changes, fast: FastPath, batch: bytes, at: int, until: int, budget: int, results: list[Result]) -> int:
-    """Apply as many consecutive records as one call of C can, up to index `until` or a cost of `budget`.
+    """Apply consecutive plain puts of `batch` with one call of C. It begins at index `at`, and ends at index `until`,
+    at a cost of `budget`, or at the first record that C cannot apply.
 
     Appends their results if the entry needs them. Returns the index of the next record, which is `at` if C could not
     apply any.

@@ -9,10 +9,11 @@ corrupt. HashKV reads the history, which determines the latest state. Hash reads
 index. It matches between members that have applied the same entries and swept equally far, unless they were migrated at
 different entries (storage/migrations/). Neither value equals etcd's for the same content.
 
-Once all members have SUM_LEVEL, HashKV is a sum over those changes, each with its position. A sum has no order, so a
-swept store reads them in one scan (storage.mvcc.kept_changes). Each CRC is squared, because CRCs are linear: two
-swapped values would change both in the same bits, which can cancel in a sum. Before that level, HashKV is the *ordered*
-hash of the earlier releases: one CRC of the keys in their order, and then of the changes.
+Once all members support feature level SUM_LEVEL, HashKV is the sum of a CRC of each of those changes with its position.
+A sum has no order, so a store that has *swept* (deleted the rows of compacted revisions) reads them in one scan
+(storage.mvcc.kept_changes). Each CRC is squared, because CRCs are linear: two swapped values would change both in the
+same bits, which can cancel in a sum. Before that level, HashKV is the *ordered* hash of the earlier releases: one CRC
+of the keys in their order, and then of the changes.
 
 Both run in slices (storage.mvcc.reads). A compaction between slices deletes what HashKV is reading, so HashKV restarts
 from the new compaction revision, and the result always belongs to a single (C, R). The sum uses CRC-32C, and the
@@ -82,6 +83,7 @@ def hash_kv(
     Args:
       revision: the last revision to include; 0 and below: `newest`.
       compacted: returns the compaction point; called in each slice.
+      summed: compute the sum instead of the ordered hash.
       swept: the revision up to which the sweep is known to be complete.
     Raises FutureRevision at the first step, Compacted at any, and TooManyRequests if compactions made it start again
     ATTEMPTS times.
@@ -123,12 +125,13 @@ class StateHashes(NamedTuple):
 
     keys: int
     leases: int
-    """The checksum of the leases and the lessor."""
+    """The checksum of the leases, and of the row that names the process that times them (the lessor)."""
     lease_index: int
-    """The checksum of the index from leases to keys. It is 0 if the index has entries that storage.state.cleaning will
-    delete, and so cannot be compared."""
+    """The checksum of the index from leases to keys. It is 0 while the index may have stale entries after a mass
+    deletion (storage.state.cleaning), because members then cannot compare it."""
     inconsistent: bool
-    """Whether the newest state contradicts this store's own history or its key counts."""
+    """Whether the store contradicts itself: its newest keys and their mod revisions differ from what its history gives,
+    or their number differs from its index of key counts."""
     sessions: int
 
 
@@ -177,8 +180,9 @@ def _state_hashes(
 
 
 def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: Meter) -> Steps[tuple[int, int, bool]]:
-    """The CRC of the `k` rows, the CRC of only their keys and mod revisions, and whether the key counts in `totals`
-    match the rows."""
+    """Hash the newest state's keys `newest`. Returns the CRC of the keys and KeyValues, the CRC of only the keys and
+    mod revisions, and whether `totals` is correct. `totals` has pairs of a key bound and the expected number of keys
+    below it (KeyCounts.totals)."""
     rows = 0
     names = 0
     count = 0
@@ -214,7 +218,8 @@ def _hash_key_revision(key: bytes, revision: int, crc: int) -> int:
 
 
 def _unless_compacted(steps: Steps[int], floor: int, compacted: Callable[[], int]) -> Steps[int | None]:
-    """The result of `steps`, which hash the keys as of `floor`, or None if another compaction happens meanwhile."""
+    """Run `steps`, which hash the keys as of the compaction revision `floor`, and return their result. Returns None if
+    another compaction happens meanwhile, and 0 without running them if nothing was ever compacted."""
     if floor <= 0:
         return 0
     while True:
@@ -235,8 +240,9 @@ def _sum_of_state(engine: Engine, tombstones: RangeTombstones, floor: int, swept
 
 
 def _sum(rows: Iterator[tuple[bytes, bytes] | None], floor: int, meter: Meter) -> Steps[int]:
-    """The sum of the squared CRCs of these `r` rows. Up to revision `floor`, deletions and sub-revisions are left out,
-    because a snapshot does not preserve them."""
+    """The sum of the squared CRCs of these history rows, each a position and an event. Up to the compaction revision
+    `floor`, deletions and sub-revisions are left out, because a snapshot does not preserve them. A None only counts as
+    work."""
     after_floor = row_keys.revision_key(max(floor, 0) + 1, 0)
     total = 0
     for row in rows:

@@ -41,8 +41,8 @@ _ROWS: Final = b"j"
 _STATE_ROW: Final = b"mjournal"
 _STATE: Final = struct.Struct("<16s7Q")
 _STEPS_BACK: Final = struct.Struct("<2Q")
-"""The layout of Rings.back_count and Rings.back_paid_ms. They follow _STATE in the state row once
-time has gone back."""
+"""The layout of the two counters for backward steps of the clock, Rings.back_count and Rings.back_paid_ms. They follow
+_STATE in the state row once the clock has gone back."""
 _OFFSET: Final = struct.Struct(">Q")
 
 
@@ -93,7 +93,8 @@ class Journal:
 
     def begin_entry(self, index: int, revision: int, time_ms: int, level: int, data: bytes) -> None:
         """Begin log entry `index`, and decide whether its time must be recorded. The first entry with a time begins a
-        history. `time_ms` is 0 if the entry has none. `level` and `data` are the entry's feature level and data."""
+        history, whose ID is a hash of `index` and the entry's `data`. `time_ms` is 0 if the entry has no time. `level`
+        is its feature level."""
         self._index = index
         self._due_revision = revision
         if not time_ms:
@@ -170,7 +171,8 @@ class Journal:
         self.state = self.state._replace(rings=rings)
 
     def _add(self, revision: int) -> pb.Change:
-        """Append a change, whose kind the caller sets."""
+        """Append an empty Change to the current row, and return it for the caller to fill in. The entry's time is
+        recorded first if that is due, and a new row is begun if the current one is full or has another revision."""
         if self._due_ms:
             self._record_time()
         if self._row is not None and (revision != self._row_revision or len(self._row.changes) >= ROW_CHANGES_MAX):

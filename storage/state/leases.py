@@ -72,8 +72,8 @@ def _signed(id: int) -> int:
 
 
 class LessorId(NamedTuple):
-    """The identity of a lessor: the apply process (`epoch` of `member`) that times the leases while
-    it leads in `term`."""
+    """The identity of a lessor: the process that times the leases while `member` leads in `term`. `epoch` identifies
+    one start of that member's apply process."""
 
     term: int = 0
     member: int = 0
@@ -102,11 +102,12 @@ class Leases:
                 self.remaining[id] = remaining
 
     def keys(self, id: int) -> list[bytes]:
-        """The keys in a lease's index, in order. Keyspace.attached filters out stale ones."""
+        """The keys in a lease's index, in order. After a mass deletion, some can be deleted already; Keyspace.attached
+        filters those out."""
         return list(self.scan(id))
 
     def scan(self, id: int) -> Iterator[bytes]:
-        """Iterate over the keys in a lease's index, in order. Stale ones are included."""
+        """Iterate over the keys in a lease's index, in order. After a mass deletion, some can be deleted already."""
         return _names(self._attached(id))
 
     def backwards(self, id: int) -> Iterator[bytes]:
@@ -134,9 +135,9 @@ class Leases:
         return self._engine.scan_keys(key_of_lease(id, b""), keys_end(id))
 
     def attached(self, id: int, head: bytes, holds: Callable[[bytes], bool] | None = None) -> Steps[bytes]:
-        """A LeaseTimeToLiveResponse that begins with `head` and lists the keys as of this call. It is built in slices,
-        because the number of keys is unbounded. If the index can have stale entries, `holds` must test whether a key
-        belongs to the lease."""
+        """The steps that build a LeaseTimeToLiveResponse from its encoded first fields `head` and the lease's keys as
+        of this call. They yield regularly, because the number of keys is unbounded. If the index can have stale
+        entries, `holds` must test whether a key belongs to the lease."""
         names = _names(self._attached(id))
         return _sliced(head, tags.LEASE_TIME_TO_LIVE_RESPONSE_KEYS, names if holds is None else _held(names, holds))
 

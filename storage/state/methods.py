@@ -38,9 +38,9 @@ class StoreMethod:
     """One row of STORE_METHODS.
 
     Args:
-      method: its definition in kvorum.wire has the class of the request, and says who may call it.
+      method: the method's number. Its definition in kvorum.wire has the request's class, and says who may call it.
       internal: the protobuf class of the request, for a method that only members propose, which has no definition.
-      parsed: the class of storage.requests.ops as which `parse` decodes and validates it, if there is one.
+      parsed: the class in storage.requests.ops that `parse` returns instead of a protobuf message, if there is one.
       write: applies the request as part of a log entry.
       read: serves the request from the last commit.
       validate: raises the client's error if the request is invalid regardless of the stored data.
@@ -78,7 +78,8 @@ class StoreMethod:
         self.reads_data = reads_data
 
     def path(self, request: object) -> Path:
-        """The path of a parsed request. Raises the client's error if there is none."""
+        """How a parsed request is served: through the log, or as a linearizable or serializable read. Raises the
+        client's error for a request that has no such path, such as an unknown alarm action."""
         if self.route is not None:
             return self.route(request)
         return Path.LINEARIZABLE if self.write is None else Path.WRITE
@@ -224,7 +225,7 @@ def _decode(method: int, payload: bytes, max_txn_ops: int | None) -> Op:
 def accept(method: int, payload: bytes, limits: Limits, strict: bool = False) -> tuple[Path, bytes, object]:
     """Validate a client's request against this member's limits. Returns its path, the payload to propose or to
     read, which is `payload` itself unless its encoding is unusual, and the parsed request of a write.
-    For `strict`, see requests.check_duplicates.
+    `strict` also rejects the transactions in which members below feature level 4 find a duplicate key.
 
     Raises the client's error: Malformed (also for messages nested deeper than normalizer.DEPTH_MAX), EmptyKey,
     KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,

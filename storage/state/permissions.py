@@ -61,7 +61,7 @@ class Ranges:
         return end is None or key < end
 
     def cover(self, start: bytes, end: bytes | None) -> bool:
-        """Whether [start, end) is entirely covered. For an empty range, `start` must be covered."""
+        """Whether all keys of [start, end) are in this set. For an empty range, whether `start` is."""
         at = bisect_right(self._starts, start) - 1
         if at < 0:
             return False

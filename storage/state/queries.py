@@ -65,7 +65,8 @@ class ReadView:
         self.compacted = state.compacted
         self.latest: State = LatestState(engine, tombstones.ending, key_counts)
         self.oldest = _NO_REVISION
-        """The oldest past revision that the read uses."""
+        """The oldest past revision that the read has asked for, or a number above all revisions if there is none. The
+        read must fail if that revision is compacted before it ends."""
         self.meter = Meter()
 
     def past(self, revision: int) -> State:

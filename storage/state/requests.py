@@ -20,8 +20,8 @@ from storage.row_keys import exclusive_end
 from storage.state.leases import LEASE_BYTES, TTL_MAX
 
 GATHERED_BYTES = 5 << 20
-"""An upper bound on the bytes that precede the last request of a batch. The gateway adds requests until a batch reaches
-4 MiB, so the last one can extend beyond that."""
+"""An upper bound on the bytes that precede the last request in a batch of client requests. The gateway process adds
+requests until a batch reaches 4 MiB, so the last one can extend beyond that."""
 
 
 class Limits(NamedTuple):
@@ -64,7 +64,7 @@ def single_key(payload: bytes) -> bytes | None:
 _KEY_TAG: Final = tags.RANGE_REQUEST_KEY[0]
 SERIALIZABLE: Final = tags.RANGE_REQUEST_SERIALIZABLE + tags.TRUE
 _SINGLE_KEY_SUFFIXES: Final = (SERIALIZABLE, int_field(tags.RANGE_REQUEST_LIMIT, 1))
-"""The fields that can follow the key: serializable, or a limit of 1, which Kubernetes sends."""
+"""The encoded fields that `single_key` accepts after the key: serializable, or a limit of 1, which Kubernetes sends."""
 
 
 def read_only(txn: Txn) -> bool:
@@ -131,8 +131,9 @@ def validate_publish(request: pb.MemberPublish) -> None:
 
 
 def check_duplicates(txn: Txn, strict: bool = False) -> None:
-    """Raise DuplicateKey if the changes of a branch conflict; see `_claims`. `strict` selects the rule of members below
-    feature level 4, which also reject a nested put whose key a later nested transaction deletes."""
+    """Raise DuplicateKey if a branch of the transaction would put a key twice, or both put and delete it (`_claims` has
+    the exceptions). `strict` selects the rule of members below feature level 4, which also reject a nested put whose
+    key a later nested transaction deletes."""
     if _can_conflict(txn.success):
         _claims(txn.success, strict)
     if _can_conflict(txn.failure):
@@ -191,11 +192,12 @@ def _claims(ops: list[Op], strict: bool) -> _Claims:
 
 
 def _check_overlap(parts: list[_Claims], strict: bool) -> None:
-    """Raise DuplicateKey if a put of part 0 lies in any deleted range, or a nested put in one of an earlier part (with
-    `strict`, of any other part). This is a single sweep over the sorted keys and range bounds.
+    """Raise DuplicateKey if a put lies in a deleted range. `parts[0]` has the puts and deletions of the branch itself,
+    and each later part those of one nested transaction.
 
-    The recursion has already checked each nested part. Within one, a put can lie in a range that
-    the other branch deletes.
+    A put of the branch itself conflicts with any deletion. A nested put conflicts only with those of an earlier part
+    or, with `strict`, of any other part. Its own part was checked before, and there a put may lie in a range that the
+    other branch deletes. The check is a single pass over the sorted keys and range bounds.
     """
     marks: list[tuple[bytes, bool, int, int]] = []
     for part, (puts, deletes) in enumerate(parts):

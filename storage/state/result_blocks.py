@@ -53,7 +53,7 @@ class Block:
 
     @property
     def has_data(self) -> bool:
-        """Whether a result reveals stored data, which `without_data` would remove."""
+        """Whether any result has a response body, which can reveal stored data. `without_data` removes those bodies."""
         return self.data[_HEAD_BYTES - 1] != 0
 
     def ids(self) -> list[int]:
@@ -81,7 +81,8 @@ class Block:
         return [self._result(at) for at in range(self.count)]
 
     def split(self, id: int) -> list[Block]:
-        """The two blocks below and above `id`, which must lie in a gap between `low` and `high`."""
+        """Split the block into two: the results with IDs below `id`, and those above. `id` must lie between `low` and
+        `high`, and must not be in the block."""
         ids = self.ids()
         results = self._results()
         at = bisect_left(ids, id)

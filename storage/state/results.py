@@ -12,14 +12,15 @@ from storage.mvcc.reads import Steps
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
 class Result:
-    """The result of one record. If `status` is 0, `body` is the response message without its header (field 1), and
+    """The result of one request. If `status` is 0, `body` is the response message without its header (field 1), and
     `revision` is the revision for that header. Otherwise `status` is the gRPC code and `body` is the error text."""
 
     status: int
     revision: int
     body: bytes
     steps: Steps[bytes] | None
-    """The steps that build the body, or None if it is complete; see Keyspace.finish."""
+    """A generator that builds the body of a write's long response after the commit, or None if the body is complete.
+    Keyspace.finish runs it."""
     parts: list[bytes] | None
     """The body in pieces, if joining them would take too long, and otherwise None; see Keyspace.read."""
 
@@ -48,10 +49,10 @@ class RecordedError(Result):
 class Outcome:
     """The result of applying one entry.
 
-    skipped: the entry was a duplicate, or a later proposal of its origin was applied first. It has no results.
-    results: one per record, in order. They can be missing if the caller did not ask for them, and there are none for a
+    skipped: the entry was a duplicate, or a later proposal of the same member was applied first. It has no results.
+    results: one per request, in order. They can be missing if the caller did not ask for them, and there are none for a
       no-op or malformed entry.
-    rest: a batch of the records that were not applied because the entry reached its cost limit."""
+    rest: a batch of the requests that were not applied because the entry reached its cost limit."""
 
     skipped: bool
     results: list[Result]
@@ -64,7 +65,8 @@ class Outcome:
 
 
 class Check(NamedTuple):
-    """A HashCheck that `member` has proposed, and the revision at which it was applied. It changes nothing."""
+    """An applied HashCheck request, a message of the check for corruption between members. It has the `member` that
+    proposed it, and the store's `revision` when it was applied. Applying it changes nothing in the store."""
 
     member: int
     revision: int

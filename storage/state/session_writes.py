@@ -4,6 +4,10 @@
                   ├── a new ID ──▶ applied as usual, on either path ──▶ collected ──flush──▶ the session's blocks
                   └── a known ID ──▶ the first result; nothing changes
 
+A *record* is one request in a log entry, and its ID numbers the write within its session. Runs of plain puts are
+applied in C (the *fast path*), and all other requests in Python (the *general path*). The C scanner describes an
+entry's records in a flat array of numbers (native.offsets).
+
 Every member builds the results of these writes, because a retry can arrive at any of them. Errors of the session itself
 and those that ask for a new login are not recorded: the write has not been looked at. Pure.
 """
@@ -27,8 +31,9 @@ from storage.state.results import RecordedError, Result, error_result
 _REQUESTS: Final = frozenset((Put, Delete, Txn, pb.LeaseGrantRequest, pb.LeaseRevokeRequest))
 LOOKUP_COST: Final = 16 << 10
 RECOUNT_COST: Final = 1 << 20
-"""The cost (storage.mvcc.limits) of repeating the response to a mass deletion. LOOKUP_COST is that of a write whose ID
-is out of order."""
+"""The cost (storage.mvcc.limits) charged for the retry of a mass deletion, whose response is rebuilt by counting the
+deleted keys in the history. LOOKUP_COST is charged for a write whose ID is not the highest so far, and so must be
+looked up."""
 
 
 def in_session(session: bytes, acknowledged: int) -> bytes:
@@ -58,7 +63,8 @@ class SessionWrites:
         self.current = record if record is not None and record.session else None
 
     def flush(self, txn: Changes) -> None:
-        """Move the collected results into the session."""
+        """Store the collected results in the session, and make the next write check again that its user owns the
+        session."""
         if self._session is not None:
             if self._ids:
                 txn.sessions.record(self._session, self._ids, self._results)
@@ -68,7 +74,8 @@ class SessionWrites:
             self._new_until = 0
 
     def _owned(self, txn: Changes) -> ClientSession:
-        """The current session. Raises the client's error unless the current user owns it."""
+        """The current session. The first call after a `flush` also marks it as used, and forgets the results that the
+        client has acknowledged. Raises the client's error unless the current user owns it."""
         session = self._session
         if session is None:
             assert self.current is not None
@@ -80,7 +87,9 @@ class SessionWrites:
     # ---- the fast path; `at` is an index in the scanner's array
 
     def new_until(self, txn: Changes, numbers: list[int], at: int) -> int:
-        """The end of the run of plain puts from `at` whose IDs are new and ascend."""
+        """The index in the scanner's array `numbers` up to which the fast path may apply records from index `at` on:
+        they are plain puts whose IDs ascend and are new to the session. Returns `at` if the current user cannot use the
+        session."""
         if at < self._new_until:
             return self._new_until
         try:
@@ -108,8 +117,9 @@ class SessionWrites:
     # ---- the general path
 
     def apply(self, txn: Changes, id: int, request: object, execute: Callable[[object], Result]) -> Result:
-        """Apply a request that follows an InSession record by calling `execute`, and return its result. If the session
-        has already applied write `id`, return the stored result instead."""
+        """Apply a request that follows an InSession record by calling `execute`, and record and return its result. If
+        the session has already applied write `id`, return the stored result instead. Only puts, deletions,
+        transactions, and lease grants and revocations are recorded; other requests are just executed."""
         if type(request) not in _REQUESTS:
             self.flush(txn)  # the request can end the session
             return execute(request)
@@ -135,8 +145,9 @@ class SessionWrites:
 
 
 def _stored(result: Result, request: object) -> Result:
-    """The form in which a session keeps a result. A body that needs `steps` is never kept, because only the proposer
-    runs them."""
+    """The form in which a session keeps a result. A body that is too large, or that is built only after the commit and
+    only by the proposer (`steps`), becomes NOT_KEPT. For a mass deletion without prev_kv, the request is kept instead,
+    so that its count can be rebuilt."""
     if result.steps is not None:
         if not isinstance(request, Delete) or request.prev_kv:
             return Result(NOT_KEPT, result.revision, b"")

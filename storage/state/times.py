@@ -3,9 +3,10 @@
     w | level u8 | number u64 BE   -> first revision u64, time u64 (Unix milliseconds): a mark
     w | 2 | number u64 BE          -> the numbers in levels 0 and 1 of a mark at which time went back, u64 each
 
-A mark says that the revisions from its first one up to that of the next mark were made within one step from its time.
-storage.state.journal writes the marks from the times in log entries, so all members have the same ones. Each level is a
-ring of its newest marks: level 0 is precise, and level 1 reaches further back. Compaction does not affect them.
+A mark says that the revisions from its first one up to that of the next mark were made soon after its time: within
+STEP_MS in level 0 (*fine*), and within COARSE_STEP_MS in level 1 (*coarse*). storage.state.journal writes the marks
+from the times in log entries, so all members have the same ones. Each level is a ring of its newest marks, so level 1
+reaches further back. Compaction does not affect them.
 
 When a wrong clock is corrected, time goes back. The marks ascend between such steps, so each run can be searched, and
 kvorum._shared.time_marks chooses among the runs. Pure.
@@ -53,14 +54,17 @@ class Rings(NamedTuple):
     coarse_ms: int = 0
     back_count: int = 0
     back_paid_ms: int = 0
-    """The time at which the credit for backward steps of the clock (BACK_CREDIT_MS) is full again."""
+    """The time at which the token bucket that limits marks for backward steps of the clock is full again (see
+    BACK_CREDIT_MS)."""
 
 
 def is_due(rings: Rings, time_ms: int, level: int) -> bool:
-    """Whether a change with this time and feature level needs a mark."""
+    """Whether a change at `time_ms` needs a new mark. It does if STEP_MS has passed since the newest mark. It also does
+    if the clock has gone back by at least BACK_MS, provided that the entry's feature level `level` and the rate limit
+    (BACK_CREDIT_MS) allow such a mark."""
     if time_ms > rings.fine_ms - BACK_MS:
         return time_ms >= rings.fine_ms + STEP_MS
-    debt = rings.back_paid_ms - time_ms  # a far larger one was run up by another clock
+    debt = rings.back_paid_ms - time_ms  # a debt far above the credit stems from another clock, and is ignored
     return level >= BACK_LEVEL and not BACK_CREDIT_MS <= debt < 2 * BACK_CREDIT_MS
 
 
@@ -114,8 +118,10 @@ class Times:
         return 0
 
     def revision_at(self, time_ms: int, newest: int, now_ms: int) -> Cut[int]:
-        """The last revision at or before this time, or the range in which it lies; 0 if it is unknown. With correct
-        clocks it has no write that was made STEP_MS or more after that time. `newest` is the store's revision."""
+        """Find the last revision that was made at or before `time_ms`. The result has that revision or, if the marks
+        cannot single one out, the range in which it lies; 0 if it is unknown. With correct clocks, the revision
+        includes no write that was made STEP_MS or more after that time. `newest` is the store's revision, and `now_ms`
+        the current time."""
         if not self._counts[_FINE]:
             return Cut(0, 0, False)
         fine = self._samples(_FINE, self._counts[_FINE], time_ms)

@@ -30,8 +30,8 @@ from storage.state.operations import Operations
 SUCCEEDED: Final = tags.TXN_RESPONSE_SUCCEEDED + tags.TRUE
 
 READ_BYTES_MAX = 256 << 20
-"""The limit on the response of a read-only transaction, not counting its last range. The response could otherwise be
-128 times the whole store."""
+"""The size limit for the response of a read-only transaction. It is checked before each range, so the last one can
+exceed it. The response could otherwise be 128 times the whole store."""
 
 _Response = tuple[bytes, bytes, Pieces | Steps[Pieces]]
 """The response to one operation: its tag in ResponseOp, its header and its body."""
@@ -213,7 +213,7 @@ def write(writer: Changes, txn: Txn) -> Pieces | Steps[Pieces]:
     path: list[bool] = []
     _choose(writer, txn, path)
     writer.operations.end_txn()
-    path.reverse()  # each walk pops the branches from its end
+    path.reverse()  # _check and _execute pop the branches from its end
     _check(writer, txn, path.copy(), Estimate(writer))
     return _execute(writer, txn, path)
 
@@ -228,6 +228,8 @@ def _choose(writer: Changes, txn: Txn, path: list[bool]) -> None:
 
 
 def _check(writer: Changes, txn: Txn, path: list[bool], estimate: Estimate) -> None:
+    """Add the cost of each operation in the chosen branches to `estimate`, and raise the client's error if one would
+    fail. Pops the branch of this transaction and of each nested one from the end of `path`."""
     for op in txn.success if path.pop() else txn.failure:
         if isinstance(op, Put):
             estimate.put(op)
@@ -244,6 +246,8 @@ def _check(writer: Changes, txn: Txn, path: list[bool], estimate: Estimate) -> N
 
 
 def _execute(writer: Changes, txn: Txn, path: list[bool]) -> Pieces | Steps[Pieces]:
+    """Execute the operations of the chosen branches, which are popped from the end of `path`. Returns the TxnResponse,
+    or the steps that complete it after the commit if it includes the response to a mass deletion."""
     succeeded = path.pop()
     responds = writer.responds
     pieces = [SUCCEEDED] if succeeded and responds else []
@@ -289,8 +293,8 @@ def _get(writer: Changes, request: Get) -> Pieces:
 
 
 def _finished(pieces: Pieces, responses: list[_Response], meter: Meter) -> Steps[Pieces]:
-    """Append the responses to `pieces`, and run the steps of those that are not built yet. `meter` must have counted
-    `pieces` and the complete bodies already."""
+    """Complete a TxnResponse: append `responses` to its first `pieces`, and run the steps of those whose bodies are not
+    built yet. `meter` must have counted the memory of `pieces` and of the complete bodies already."""
     for tag, header, response in responses:
         if meter.charge(0):
             yield

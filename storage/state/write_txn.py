@@ -3,6 +3,10 @@
     entry ─▶ records ─▶ plain puts: storage.state.fast_writes ┬▶ overlay (what later records see)
                    └──▶ general path: storage.state.writes ───┴▶ batch   (what Keyspace.commit writes)
 
+A *record* is one request in a log entry. A *plain put* has only a key and a value, and runs of them are applied
+in C (the *fast path*). The C scanner describes the records in a flat array of numbers, and a `cursor` is the index of
+a record in that array.
+
 Nothing is visible before Keyspace.commit, and the engine stores either the whole transaction or none of it: data,
 revision, applied index and term, origins and compaction revision advance together. A crash therefore leaves the state
 after some entry. (etcd 3.5 lost data because it wrote its applied index separately.) How entries are grouped into
@@ -65,7 +69,8 @@ _METHOD_BEFORE_PAYLOAD: Final = 12
 """The distance in bytes from a record's method field to its payload (kvorum.wire.HEADER)."""
 _HEADER_BYTES: Final = wire.HEADER.size
 FULL_BYTES = 16 << 20
-"""The cost (storage.mvcc.limits) at which a transaction is `full`."""
+"""The total cost of its requests (storage.mvcc.limits) from which a transaction should be committed before the next
+entry (WriteTxn.full)."""
 
 
 class WriteTxn(Changes):
@@ -103,8 +108,8 @@ class WriteTxn(Changes):
         self._format = applied.format
         self._needs_padding = False  # an entry was large, so there can be large values
         self.costs: dict[int, int] = {}
-        """The costs of the last entry's expensive records (at least limits.SCAN_BYTES),
-        by the index of their result."""
+        """The cost (storage.mvcc.limits) of each expensive record of the last entry, by the index of its result. A
+        record is expensive from limits.SCAN_BYTES on."""
         self._entry_end = 0  # the value of `spent` at which the current entry ends
 
     @property
@@ -115,10 +120,14 @@ class WriteTxn(Changes):
     # ---- entries
 
     def apply(self, index: int, term: int, data: bytes, *, needs_results: bool = True) -> Outcome:
-        """Apply one log entry. A new leader's no-op entry has empty `data`.
+        """Apply one log entry, and return its records' results. A new leader's no-op entry has empty `data`.
 
-        Pass `needs_results=False` if no caller waits on this member: the effects are the same,
-        but results can be missing.
+        The entry is skipped if the same or a later proposal of its member was applied before. Otherwise its leading
+        marker and time records select the rules, the other records are applied, and the store's format is raised if the
+        entry allows that.
+
+        Pass `needs_results=False` if no caller waits on this member: the effects are the same, but results can be
+        missing.
 
         Raises RuntimeError if `index` does not follow the last applied index. Entries were then lost or repeated on
         their way here, and continuing would make this member diverge.
@@ -170,13 +179,14 @@ class WriteTxn(Changes):
 
     def configure(self, index: int, term: int, data: bytes) -> None:
         """Apply a configuration entry, which changes the membership. Raises like `apply`."""
-        if term != self.term:  # --force-new-cluster has written it, because a leader's first entry is empty
+        if term != self.term:  # only --force-new-cluster begins a term with a configuration entry
             self.journal.end_history()
         self._advance(index, term)
         self.memberships.append((index, data))
 
     def finish(self) -> store_state.State:
-        """Complete `batch` for Keyspace.commit, and return the state that it contains."""
+        """Add the remaining rows to `batch`: the events, each proposer's last number, the sessions, the journal's state
+        and the applied state. Returns that state. Keyspace.commit calls this before it writes the batch."""
         main = 0
         sub = 0
         for change in self.changes:
@@ -208,7 +218,8 @@ class WriteTxn(Changes):
         self.term = term
 
     def _write_visits(self) -> None:
-        """Add the entry's `c` rows to the batch."""
+        """Add to the batch the rows that list the entry's overwrites and deletions (`c` in storage.row_keys), from
+        which a compaction finds the obsolete changes."""
         visits = self.visits
         self.visits = []
         for start in range(0, len(visits), row_keys.VISITS_MAX):
@@ -218,7 +229,8 @@ class WriteTxn(Changes):
     # ---- the records of an entry
 
     def _apply_batch(self, batch: bytes) -> Outcome:
-        """Apply runs of plain puts in C, and the other records one at a time. `cursor` indexes the scanner's array."""
+        """Apply an entry's records: runs of plain puts in C, and the others one at a time. If the entry reaches its
+        cost limit, the remaining records are returned in Outcome.rest."""
         results: list[Result] = []
         scanned = self._fast.scanner
         if not scanned.load(batch):
@@ -263,7 +275,8 @@ class WriteTxn(Changes):
         return following
 
     def _set_context(self, request: Any) -> bool:
-        """Consume a record that names the user or the session of the next ones. Returns False for any other."""
+        """If `request` is an ActFor or InSession record, make its user or session the current one for the next records,
+        and return True. Returns False for any other request."""
         if isinstance(request, Op):
             return False
         if type(request) is pb.ActFor:
@@ -277,7 +290,8 @@ class WriteTxn(Changes):
         return True
 
     def _prefetch(self, batch: bytes) -> dict[int, Any]:
-        """Load the keys that the batch needs in bulk. Returns the parsed general-path requests, by record index."""
+        """Load the keys that the batch needs in bulk. Returns the parsed requests of the records that are not plain
+        puts, by their cursor."""
         others: dict[int, Any] = {}
         keys = self._fast.keys(batch, changed=self.with_prev)
         if self._fast.scanner.others:
@@ -327,6 +341,8 @@ class WriteTxn(Changes):
         return self._session_writes.apply(self, id, request, self._apply_request)
 
     def _apply_request(self, request: object) -> Result:
+        """Execute one parsed request, add its cost to the transaction, and end its revision. Returns its result, which
+        is an error if the request was rejected, or if it took effect but its response is too large to build."""
         # An entry with limits ends before its responses can contain too much stored data.
         may_return = self._limited or self.returned < limits.ENTRY_BYTES
         cost = self.cost = Cost(self._limited, may_return)
@@ -402,14 +418,16 @@ class WriteTxn(Changes):
         return cursor
 
     def _rights(self) -> Rights | None:
-        """The current user's rights, or None for a member, which is unrestricted. Raises the client's error."""
+        """The current user's rights, or None if a member acts for itself, which is unrestricted. Raises UserEmpty or
+        AuthOldRevision."""
         user = self.user()
         if self.principal is not None and self.principal.node:
             return None
         return self._permissions.of(self.auth, user)
 
     def _keys_to_check(self, checked: set[int], lease: int) -> Iterator[bytes]:
-        """Yield a lease's keys for a permission check, the same on every member. Skips leases already in `checked`."""
+        """Yield a lease's keys for a permission check, and add them to the request's cost. Every member yields the same
+        keys. A lease that is already in `checked` yields none; any other is added to it."""
         if lease in checked:
             return
         checked.add(lease)

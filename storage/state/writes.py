@@ -77,7 +77,8 @@ def set_lessor(txn: Changes, request: pb.LeaseLead) -> bytes:
 
 
 def expire_leases(txn: Changes, request: pb.LeaseExpire) -> bytes:
-    """End each lease at a revision of its own."""
+    """End the expired leases, each at a revision of its own. The request is ignored unless it comes from the process
+    that currently times the leases. A lease that was granted after entry `request.applied` is left alone."""
     if _from_current_lessor(txn, request.term):
         for id in request.IDs:
             if txn.leases.granted_by(id, request.applied):
@@ -126,8 +127,11 @@ def tick_sessions(txn: Changes, request: pb.SessionTick) -> bytes:
 
 
 def _set_auth(txn: Changes, after: auth.Auth) -> None:
-    """Change the auth store. The sessions of deleted users are closed, as are all sessions when auth is switched on or
-    off. A session whose user may now read less drops its stored data."""
+    """Make `after` the transaction's auth state, record the change in the journal, and adjust the client sessions.
+
+    The sessions of deleted users are closed, as are all sessions when auth is switched on or off. If a user has lost a
+    read permission, that user's sessions drop the responses that they keep for retries, which could reveal data.
+    """
     before = txn.auth
     txn.auth = after
     sessions = txn.sessions
