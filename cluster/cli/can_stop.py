@@ -38,9 +38,9 @@ TURN_LEASE = int.from_bytes(b"kv-stop!")
 TURN_SECONDS = 60
 """The TTL of the lease that grants the turn to stop. It is longer than a survey and the stop of a node together."""
 SETTLE_SECONDS = 5.0
-"""How long a caller with a command waits for a yes, for example during an election."""
+"""How long a caller that has passed a command keeps asking until the answer is yes, for example during an election."""
 QUEUE_SECONDS_MAX = 300.0
-"""How long a caller with a command waits in total while other callers have the turn."""
+"""How long a caller that has passed a command keeps asking in total, while other callers hold the turn to stop."""
 _CURVE_GREETING = (b"\xff" + bytes(8) + b"\x7f\x03\x00CURVE").ljust(64, b"\0")
 _RECEIVED = re.compile(r'^etcd_network_peer_received_bytes_total\{From="([0-9a-f]+)"\} (\S+)$', re.M)
 _ACTIVE = re.compile(r'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1(?:\.0)?$', re.M)
@@ -75,9 +75,10 @@ def _conclude(verdict: Verdict, command: Sequence[str]) -> int:
 
 
 def _in_turn(member: _Member, command: Sequence[str]) -> int:
-    """Wait for a yes, take the turn, and run `command` while holding it. Returns the exit code.
+    """Wait until the member can stop, take the turn, and run `command` while holding it. Returns the exit code.
 
-    A member that does not vote, or is the only voter, needs no turn.
+    The cluster is surveyed again once the turn is held. If no yes comes in time, the last verdict is printed and
+    `command` is not run. A member that does not vote, or is the only voter, needs no turn.
     """
     began = busy_at = time.monotonic()
     while True:
@@ -117,7 +118,7 @@ def _end_turn(data_dir: str) -> None:
 
 
 class _Member:
-    """The member that runs in `data_dir`."""
+    """The running member of `data_dir`. It makes the calls that survey the cluster and take the turn."""
 
     def __init__(self, data_dir: str) -> None:
         self.data_dir = data_dir
@@ -146,7 +147,10 @@ class _Member:
         return can_stop(survey, self._id, self._in_contact(survey))
 
     def _in_contact(self, survey: Survey) -> set[int]:
-        """The members that cannot be surveyed because of their settings, but that send this member peer messages."""
+        """The IDs of the members that are alive, although their settings keep this member from surveying them.
+
+        A member counts as alive if this member's metrics show new peer traffic from it within CONTACT_SECONDS.
+        """
         closed = {one.id for one in survey.members if one.status is None and one.endpoint and self._is_closed(one)}
         if not closed:
             return set()

@@ -76,7 +76,10 @@ def _create(stem: str, pair: Pair, owner: tuple[int, int] | None) -> None:
 
 
 def _renew(given: argparse.Namespace) -> None:
-    """Renew the given certificates. All files are checked before the first is written."""
+    """Renew the given certificates, or with --if-due those that are due. Only --new-key replaces their keys.
+
+    All files are checked before the first is written.
+    """
     ca = _ca(given)
     now = time.time()
     renewed: list[tuple[str, bytes, bytes]] = []
@@ -172,6 +175,11 @@ def _trust(given: argparse.Namespace) -> None:
 
 
 def _distrust(given: argparse.Namespace) -> None:
+    """Remove a CA from a file of trusted CAs.
+
+    Raises CertificateError if the file would be empty or, without --force, if a certificate in its directory still
+    depends on that CA.
+    """
     path = _certificate_path(given.bundle)
     removed = _certificates(_certificate_path(given.ca))
     before = _certificates(path)
@@ -186,7 +194,7 @@ def _distrust(given: argparse.Namespace) -> None:
 
 
 def _chains_beside(bundle: str) -> Iterator[tuple[str, list[Certificate]]]:
-    """The paths and chains of the members' and clients' certificates in the same directory as the CA file `bundle`."""
+    """Yield the path and chain of each member's or client's certificate in the directory of the CA file `bundle`."""
     directory = glob.escape(os.path.dirname(bundle))
     for path in sorted(path for end in _EXTENSIONS for path in glob.glob(os.path.join(directory, f"*{end}"))):
         with contextlib.suppress(CertificateError):  # a key, for example

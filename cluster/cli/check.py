@@ -124,6 +124,7 @@ class _Check:
                 self.warnings.append(f"another process listens on port {port} (--{setting})")
 
     def directories(self) -> None:
+        """Check that the node can write its directories and log files, and can use its existing data."""
         config = self._config
         created = {"data-dir": config.data_dir, "wal-dir": config.wal_dir}
         errors = [self._writable(setting, path, is_directory=True) for setting, path in created.items()]
@@ -144,6 +145,7 @@ class _Check:
                 self._formats()
 
     def _formats(self) -> None:
+        """Check that this release can read or migrate the formats of the member's WAL and store, if it has data."""
         if not files.has_member(self._config.data_dir):
             return
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -191,7 +193,10 @@ class _Check:
     def _writable(
         self, setting: str, path: str, *, is_directory: bool = False, makes_parents: bool = False
     ) -> _Error | None:
-        """Why the node cannot write or create `path`; None if it can."""
+        """Why the node cannot write or create `path`, the value of `setting`; None if it can.
+
+        A file needs an existing directory, unless the node creates that first, as `makes_parents` says it does.
+        """
         if _is_left_to_systemd(path):
             return None
         path = os.path.abspath(path)
@@ -208,6 +213,11 @@ class _Check:
         return None
 
     def tls(self) -> None:
+        """Check the TLS files of the client port, of the peer port and of outgoing peer connections.
+
+        Each set of files must load, and a server's certificate should name this member's addresses. If the peer files
+        have no error, their certificates are then verified as another member would verify them.
+        """
         config = self._config
         peers = self._config.peer_tls
         if config.tls and self._loads(config.tls):
@@ -235,9 +245,9 @@ class _Check:
             self._verify(outgoing, as_server=False)
 
     def _verify(self, tls: PeerTls, *, as_server: bool) -> None:
-        """Check this member's certificate as its own peer port would.
+        """Warn if a peer with the same TLS settings would refuse this member's server or client certificate.
 
-        A refusal is only a warning: the other members may have other settings.
+        It is only a warning, because the other members may have other settings.
         """
         crl = tls.crl if os.path.exists(tls.crl) else ""  # a missing one has its own warning
         paths = {"certificate": tls.certificate, "key": tls.key, "ca": tls.ca, "crl": crl}
@@ -245,7 +255,11 @@ class _Check:
             self.warnings.append(f"members with these TLS settings would refuse {tls.certificate}: {reason}")
 
     def _loads(self, tls: Tls | PeerTls) -> bool:
-        """Load one set of TLS files, and record its faults. Returns whether the certificate can be examined further."""
+        """Load one set of TLS files, check its dates, chain and uses, and record the faults.
+
+        Returns whether the caller should go on to check the certificate's host names. It is False if the files cannot
+        be loaded or parsed, and for a certificate that the node generates itself.
+        """
         if tls.make_years and not (os.path.exists(tls.certificate) and os.path.exists(tls.key)):
             return False  # a start generates them
         if tls.crl and not os.path.exists(tls.crl):
@@ -293,6 +307,7 @@ class _Check:
             self.fail(f"{tls.certificate} is not valid for client use, which a member needs to connect")
 
     def keys(self) -> None:
+        """Check that the configured CURVE keys, JWT keys and root password file are usable."""
         config = self._config
         if config.curve and not config.curve.is_node_key:
             try:
@@ -356,7 +371,8 @@ def _rights_of(user: pwd.struct_passwd | None) -> Iterator[None]:
 
 
 def _is_left_to_systemd(path: str) -> bool:
-    """Whether `path` is in the service's directory, and systemd has yet to create that or to give it to its user."""
+    """Whether `path` is in the systemd unit's state directory, and systemd has yet to create that directory or to give
+    it to the node's user. Permissions cannot be checked there yet."""
     if not service.is_within(path, service.STATE):
         return False
     return not os.path.exists(service.STATE) or os.stat(service.STATE).st_uid == 0 != os.geteuid()
@@ -370,6 +386,7 @@ def _is_running(config: NodeConfig) -> bool:
 
 
 def _listening_ports() -> set[int]:
+    """The TCP ports on which any process listens, from /proc. The state 0A is LISTEN."""
     tables = [path for path in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if exists(path)]
     rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
     return {int(row[1].rpartition(":")[2], 16) for row in rows if row[3] == "0A"}

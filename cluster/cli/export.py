@@ -80,7 +80,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
 
 
 def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
-    """The error message if no kind of export can begin with these paths; otherwise ""."""
+    """The error message if these paths rule out every export, with --whole-log and --salvage too; otherwise ""."""
     store = data_dir / "store"
     for directory in (data_dir, target.parent):
         if not os.path.isdir(directory):
@@ -92,7 +92,7 @@ def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
         return f"{data_dir} contains no store. {mistake}"
     if reason := format_obstacle(data_dir, wal):
         return reason
-    # A start refuses more than this, but the other states leave data that is worth saving.
+    # A node refuses to start in more states than these two, but the others leave data that is worth saving.
     seen = observe(str(data_dir), str(wal))
     if seen.stage is Stage.RESTORING:
         return f"a restore into {data_dir} is incomplete"
@@ -128,7 +128,10 @@ def write(keyspace: Keyspace, target: Path) -> str:
 
 
 def last_index(wal_dir: Path) -> int:
-    """The index of the last entry in a log, committed or not. A segment's header names the entry before its first."""
+    """The index of the last entry in the WAL, committed or not.
+
+    If the newest segment has no entry yet, the index comes from its header, which names the entry before the segment.
+    """
     last = 0
     for record in journal.dump(wal_dir):
         if record.type == "header":
@@ -141,7 +144,8 @@ def last_index(wal_dir: Path) -> int:
 def wal_obstacle(data_dir: Path, wal: Path, *, is_given: bool) -> str:
     """The error message if `wal` is missing or is another member's; otherwise "".
 
-    If --wal-dir names a directory without a WAL, the WAL is taken to be lost, which only causes a warning.
+    `is_given` says whether --wal-dir has named `wal`. Only then is its owner checked, and only then may it be a
+    directory without a WAL: the WAL is taken to be lost, and a warning is printed.
     """
     if not segments(wal):
         if not is_given:

@@ -61,9 +61,10 @@ def _wal_obstacle(data_dir: Path, wal: Path) -> str:
 
 
 def _export(data_dir: Path, log: ReadableLog, scratch: Path, target: Path) -> int:
-    """Apply the log to a copy of the store, and export the result. Returns the exit code.
+    """Apply the log to a copy of the store in `scratch`, and export the result to `target`. Returns the exit code.
 
-    It uses the first store that the log continues: the member's own, or one that was about to replace it.
+    It uses the first store whose last applied entry the log continues from. The candidates are the member's own store,
+    one that --force-new-cluster has prepared, a received snapshot, and a store that was set aside as damaged.
     """
     if not log.has_end:
         return _damaged(f"the WAL of {data_dir} is damaged")

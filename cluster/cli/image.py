@@ -23,7 +23,7 @@ from kvorum._shared.filesystem import is_dir
 VOLUME = Path("/bitnami")
 """The root of Bitnami's data volume. Users mount this directory, its folder etcd, or etcd/data."""
 HOMES = (Path("/var/lib/kvorum"), Path("/"))
-"""The working directories of this image and of etcd's, in which a relative data directory can be."""
+"""The working directories of kvorum's image and of etcd's, in which a relative data directory is looked for."""
 
 
 def standalone() -> int:
@@ -72,10 +72,14 @@ def _restores(values: Mapping[str, str]) -> bool:
 
 
 def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str, warn: Warn) -> str:
-    """The data directory, or "" for the node's default. Raises ConfigError if the node would leave data unused.
+    """Choose the data directory; "" means the node's default.
+
+    It is the one that the settings `values` name, or else Bitnami's volume if that is mounted. But if the settings
+    `plain` lead to another directory that has data, the member keeps that one. Raises ConfigError if the node would
+    leave data unused.
 
     Args:
-      plain: the settings without Bitnami's files, with which the image of 0.4.0 has stored its data.
+      plain: the settings without Bitnami's conventions. The image of release 0.4.0 chose its data directory by them.
       variable: ETCD_DATA_DIR. Bitnami's image overrides it, so the data can be on the volume nevertheless.
     """
     volume = str(VOLUME / "etcd/data")

@@ -73,9 +73,10 @@ class Control:
             self._input += b"\n"
 
     def _report_if_ready(self) -> None:
-        """Print the pending report once the awaited nodes are ready, or an error if one of them has stopped.
+        """Print the pending message once the awaited nodes are ready, or an error if one of them has stopped.
 
-        Without a majority no node becomes ready, so the report is then printed at once.
+        The message is the initial announcement or the result of the last command. Unless a majority of the nodes runs,
+        none becomes ready, so the message is then printed at once.
         """
         running = [name for name, each in self._manager.processes.items() if each.start_at is not None]
         failed = [name for name in self._awaited if name not in running]

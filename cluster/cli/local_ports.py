@@ -29,7 +29,10 @@ The members' data has their peer URLs, so a later start needs the same ports.
 
 
 def base_port(nodes: int, directory: Path, held: ExitStack) -> int:
-    """The first port of the cluster in `directory`, reserved until `held` closes. Raises ConfigError and OSError."""
+    """Choose the first port of the cluster in `directory`, or reuse the one that an earlier start has recorded there.
+
+    Returns that port. The nodes' ports stay reserved until `held` closes. Raises ConfigError and OSError.
+    """
     saved = directory / FILE
     if exists(saved):
         text = saved.read_text(errors="replace").strip()
@@ -54,7 +57,7 @@ def base_port(nodes: int, directory: Path, held: ExitStack) -> int:
 
 
 def problem(first_ports: Iterable[int]) -> str:
-    """Why nodes with these first ports cannot listen, or ""."""
+    """Why nodes whose ports begin at `first_ports` cannot listen on them; "" if all these ports are free."""
     for first in first_ports:
         for port in range(first, first + PORTS_USED):
             with socket.socket() as probe:

@@ -76,8 +76,8 @@ def _find_node(data_dir: str, config_file: str) -> RunningNode:
 def _default_data_dir(config_file: str) -> str:
     """The member's data directory if --data-dir is not given.
 
-    It comes from the environment, the configuration file or the systemd unit. Only if none of these names a node is the
-    only running one chosen.
+    It comes from the environment, the configuration file or the systemd unit. If there is none of these, exactly one
+    node must be running on this machine, and its directory is used.
     """
     if variable := os.environ.get("KVORUM_DATA_DIR"):
         return variable

@@ -38,7 +38,7 @@ def has_unit() -> bool:
 
 
 def find_data_dir(config_file: str) -> str:
-    """The data directory that the settings name. By default, that of the node that systemd runs."""
+    """The data directory of the node that `config_file` configures; with "", of the systemd unit's node."""
     if not config_file and (running := glob.glob(UNIT_NODES)):
         return str(saved_settings(os.path.dirname(running[0]))["data_dir"])
     values = gather({"config-file": config_file or UNIT_CONFIG}, os.environ, lambda _: None)
@@ -52,7 +52,11 @@ def find_data_dir(config_file: str) -> str:
 
 
 def runs(data_dir: str) -> bool:
-    """Whether the member's raft process runs, judged by its lock. A node that starts meanwhile waits for the lock."""
+    """Whether the raft process of the member in `data_dir` runs, which shows in its lock file being locked.
+
+    The test holds the lock for a moment, and a node that starts just then waits for it. Raises ValueError if `data_dir`
+    is not a member's data directory.
+    """
     try:
         with open(os.path.join(data_dir, "LOCK.raft"), "rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)

@@ -60,6 +60,11 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
 
 
 def _salvage(store: Path, wal: Path, scratch: Path, target: Path) -> None:
+    """Build a new store in `scratch`, print what is damaged and lost, and export that store to `target`.
+
+    If authentication is enabled and the user root is lost, root is added again, with a random password in a file beside
+    `target`.
+    """
     salvage = driver.Salvage(store, wal, scratch, _high_water(wal))
     result = salvage.run()
     for reason in salvage.reasons:
@@ -82,7 +87,8 @@ def _salvage(store: Path, wal: Path, scratch: Path, target: Path) -> None:
 
 
 def _high_water(wal: Path) -> int:
-    """The last entry that the member is known to have applied, or 0."""
+    """The index of the last entry that the member is known to have applied, from the file that records it in the WAL
+    directory; 0 if there is no such file."""
     with suppress(FileNotFoundError):
         return high_water.HighWater(memoryview((wal / high_water.FILE_NAME).read_bytes().ljust(64, b"\0")[:64])).index
     return 0
@@ -124,7 +130,10 @@ def _report(result: driver.Salvaged) -> Iterator[str]:
 
 
 def _joined(ranges: Iterable[Range]) -> list[tuple[Range, bool]]:
-    """Merge the key ranges that only one key separates. Each result says whether it is such a merged range."""
+    """Merge neighbouring key ranges that have only a single key between them.
+
+    Returns each range with a flag that says whether it was merged, and so includes keys that are not lost.
+    """
     joined: list[tuple[Range, bool]] = []
     for start, end in ranges:
         if joined and start == (joined[-1][0][1] or b"") + b"\0":

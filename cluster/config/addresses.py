@@ -53,7 +53,7 @@ class Addresses(NamedTuple):
 
     @property
     def wants_tls(self) -> str:
-        """The name of a setting that has a URL with TLS; "" if there is none."""
+        """The name of the first client or metrics setting that has a URL with TLS; "" if there is none."""
         settings = {
             "listen-client-urls": self.listen_client,
             "listen-client-http-urls": self.listen_http,
@@ -93,8 +93,11 @@ def resolve(get: Get) -> Addresses:
 
 
 def moved_ports(values: Mapping[str, str]) -> dict[str, str]:
-    """Replacement defaults for the ports that etcd doesn't have, if this node's settings already use those ports.
-    kubeadm, for example, serves etcd's metrics on port 2381."""
+    """New default URLs, by setting, for those of kvorum's own listeners whose default port an etcd setting has taken.
+
+    These are the native, watch, broadcast and metrics listeners. kubeadm, for example, serves etcd's metrics on port
+    2381, which is the default native port.
+    """
     etcds = ("listen-peer-urls", "listen-client-urls", "listen-client-http-urls", "listen-metrics-urls")
     taken = {int(port) for setting in etcds for port in re.findall(r":(\d{1,5})\b", values.get(setting, ""))}
     free = (port for port in itertools.count(METRICS_PORT + 1) if port not in taken)
@@ -106,7 +109,8 @@ def moved_ports(values: Mapping[str, str]) -> dict[str, str]:
 
 
 def movable(values: Mapping[str, str]) -> tuple[str, ...]:
-    """The settings whose port the operator has neither set nor advertised. They can use any free port."""
+    """The settings of the native, watch, broadcast and metrics listeners that the operator has neither set nor
+    advertised. These listeners may move to any free port."""
     return tuple(
         setting
         for setting in _OWN_PORTS
@@ -119,9 +123,10 @@ def _texts(urls: Iterable[Url]) -> tuple[str, ...]:
 
 
 def _listen(get: Get, schemes: tuple[str, ...], setting: str, served: Sequence[Url] = ()) -> list[Url]:
-    """The URLs of `setting`, without duplicates and without those that a wildcard address covers.
+    """The listen URLs of `setting`, without duplicates and without those that a wildcard address on their port covers.
 
-    `served` are the listeners that the same process already has.
+    `served` are the listeners that the same process has from another setting. They are left out too, and count towards
+    LISTENERS_MAX.
     """
     given = dict.fromkeys(_literal(setting, url) for url in parse_urls(setting, get(setting), schemes))
     every = {*given, *served}
@@ -174,8 +179,9 @@ def _reachable(url: Url) -> Url:
 def _advertise_peers(get: Get) -> tuple[str, ...]:
     """The advertised peer addresses: --initial-advertise-peer-urls, or else --listen-peer-urls.
 
-    etcd's default for the advertised URL is fixed, whatever the listen URLs are. So this member's entry in
-    --initial-cluster is used instead if it equals that default, or if the member listens on a wildcard address.
+    Without the first setting, this member's URLs in --initial-cluster take precedence over the listen URLs in two
+    cases. One is that the member listens on a wildcard address. The other is that they are http://localhost:2380, which
+    etcd advertises by default whatever its listen URLs are.
     """
     setting = "initial-advertise-peer-urls"
     if given := parse_urls(setting, get(setting), PEER_SCHEMES):
@@ -192,15 +198,15 @@ def _advertise_peers(get: Get) -> tuple[str, ...]:
 
 
 def _advertise_clients(get: Get, listen: Sequence[Url]) -> tuple[str, ...]:
-    """The URLs given to etcd's clients: the setting, or else the addresses of the gateway."""
+    """The URLs to advertise to etcd's clients: --advertise-client-urls, or else the client listeners `listen`."""
     given = parse_urls("advertise-client-urls", get("advertise-client-urls"), CLIENT_SCHEMES)
     return tuple(map(for_clients, _texts(given or map(_reachable, listen))))
 
 
 def _advertise_own(get: Get, port: str) -> str:
-    """The advertised URL of a native port; by default its listen URL.
+    """The advertised URL of the port named "native", "watch" or "broadcast"; by default its listen URL.
 
-    Clients replace a wildcard by the host that they connected to.
+    Clients replace a wildcard address by the host that they connected to.
     """
     setting = f"advertise-{port}-url"
     return parse_one(setting, get(setting) or get(f"listen-{port}-url")).text()

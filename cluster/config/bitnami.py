@@ -2,7 +2,8 @@
 
     ETCD_* and their *_FILE forms  <  conf/etcd.yaml  <  ETCD_CFG_*  <  KVORUM_*  <  flags
 
-What protects or restores data takes effect, or is refused with the remedy. Nothing else stops a container.
+A setting that protects or restores data either takes effect, or is refused with an error that names the remedy. No
+other setting stops a container.
 
 Bitnami's scripts run only for its default command, which is *standalone* here. With the command `etcd`, or with a
 configuration file of the user's choice, conf/etcd.yaml and ETCD_CFG_* therefore do not apply. Unlike in Bitnami's
@@ -31,11 +32,14 @@ _OWN = (
     *(_PASSWORD, _ALLOW_NONE, "ETCD_DISASTER_RECOVERY"),
     *("ETCD_START_FROM_SNAPSHOT", "ETCD_INIT_SNAPSHOTS_DIR", "ETCD_INIT_SNAPSHOT_FILENAME"),
 )
-"""Bitnami's variables that have an effect here. Its other variables get the warning for an unknown setting."""
+"""The variables that only Bitnami's image defines, and that have an effect here.
+
+Bitnami's other variables get the warning for an unknown setting.
+"""
 _ETCDS = tuple(setting.variable.replace("KVORUM_", "ETCD_", 1) for setting in BY_NAME.values())
 _CLIENT_TLS = ("cert-file", "key-file", "client-cert-auth", "trusted-ca-file", "auto-tls", "ca-file")
 _PROTECTING = ("cert-file", "cert-auth", "trusted-ca-file", "auto-tls", "crl-file", "allowed-cn", "allowed-hostname")
-"""The endings of the settings that encrypt a port or restrict it."""
+"""The suffixes of the names of the settings that encrypt a port or restrict who may connect to it."""
 _OFF = ("", "0", "f", "false")
 _CLIENT_PORT = {"listen-client-urls": "http://0.0.0.0:2379", "advertise-client-urls": "http://localhost:2379"}
 _NATIVE_PORT = {"listen-native-url": "tcp://0.0.0.0:2381"}
@@ -51,7 +55,12 @@ class Bitnami:
         self._cfg = {name: variables.pop(name) for name in sorted(variables) if name.startswith("ETCD_CFG_")}
 
     def settings(self, flags: Mapping[str, str], warn: Warn) -> dict[str, str]:
-        """The node's settings. Call it once: it may open a pipe with the root password."""
+        """The node's settings, merged from the sources in the order that the module's header shows.
+
+        Sources that do not apply cause a warning, or ConfigError if they would have protected a port. The root password
+        and the default listen addresses are added last. Call it only once, because it may open a pipe that holds the
+        password.
+        """
         if self._is_yes("ETCD_DISASTER_RECOVERY"):
             raise ConfigError(
                 "ETCD_DISASTER_RECOVERY is not supported: a member never replaces its data by itself. Set it to no. "
@@ -81,7 +90,7 @@ class Bitnami:
         return values
 
     def snapshot(self) -> str:
-        """The snapshot from which a new member starts, or ""."""
+        """The path of the snapshot from which a new member starts; "" unless ETCD_START_FROM_SNAPSHOT is on."""
         if not self._is_yes("ETCD_START_FROM_SNAPSHOT"):
             return ""
         return f"{self._own['ETCD_INIT_SNAPSHOTS_DIR'] or SNAPSHOTS}/{self._own['ETCD_INIT_SNAPSHOT_FILENAME']}"
@@ -93,6 +102,11 @@ class Bitnami:
         return text in ("yes", "true", "1")
 
     def _add_password(self, values: dict[str, str]) -> None:
+        """Set root-password-file in `values` to a pipe that holds ETCD_ROOT_PASSWORD, unless it is set already.
+
+        Raises ConfigError if ALLOW_NONE_AUTHENTICATION is "no", but neither a password nor client certificates protect
+        the node.
+        """
         if values.get("root-password-file"):
             return
         if text := self._own[_PASSWORD]:
@@ -104,11 +118,11 @@ class Bitnami:
             )
 
     def _open_ports(self, values: Mapping[str, str]) -> dict[str, str]:
-        """The default listen settings that open the container's ports, or {} if they stay on loopback.
+        """The default settings that make the node listen on all addresses, or {} if it stays on loopback.
 
-        This is only for a container whose client port is not configured; otherwise open native ports could bypass that
-        port's restrictions. With the command `etcd`, the ports are opened only if Bitnami's variables show that the
-        image does not stand in for etcd's own, which listens on loopback.
+        Call it only if the client port is not configured; otherwise an open native port could bypass that port's
+        restrictions. Under the command `etcd`, the image may be replacing etcd's own, which listens on loopback. So
+        then only the client port is opened, and only if a root password or ALLOW_NONE_AUTHENTICATION is set.
         """
         if not (
             self._is_standalone or self._own[_PASSWORD] or self._own[_ALLOW_NONE] or "root-password-file" in values
@@ -220,8 +234,11 @@ def _check_not_weakened(before: Mapping[str, str], values: Mapping[str, str], so
 
 
 def _protections(values: Mapping[str, str]) -> list[str]:
-    """The settings in `values` that encrypt a port or restrict it. client-cert-file is not among them: it is meant to
-    admit the JSON API, and containers that ignore it must keep starting."""
+    """The names of the settings in `values` that are on, and that encrypt a port or restrict who may connect to it.
+
+    client-cert-file is not among them. Its purpose is to give the JSON API access, so a container must still start if
+    that setting is ignored.
+    """
     return [
         name for name in values if name.endswith(_PROTECTING) and name != "client-cert-file" and _is_on(values, name)
     ]

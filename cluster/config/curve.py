@@ -37,8 +37,11 @@ _TO_BASE85 = str.maketrans(_Z85, _BASE85, "".join({*_BASE85} - {*_Z85}))
 
 
 class Curve(NamedTuple):
-    """The cluster's key file, and the directory of the clients' public keys. Both paths are absolute. With a node key
-    (cluster/config/exposure.py) there is no directory, and clients use the same file."""
+    """The absolute paths of the cluster's secret key file, and of the directory with the clients' public keys.
+
+    A node can instead generate a *node key* for its local clients (cluster/config/exposure.py). Then `allowed_keys` is
+    "", and the clients authenticate with the node's own key file.
+    """
 
     secret_key: str
     allowed_keys: str = ""
@@ -116,6 +119,7 @@ class ClusterKeys:
         return self.pairs[0]
 
     def refresh(self) -> None:
+        """Reread the current and the next key file. If one is unusable, keep its old pair and set `failure`."""
         # The next key is read first. In the other order, a rename between the two reads would hide it from both.
         upcoming = self.pairs[1:]
         failure = ""

@@ -1,4 +1,7 @@
-"""The names of and in a data directory on which the settings depend. cluster/datadir/files.py lists all its files."""
+"""The default names of a data directory, and the files that show whether it has a member's data.
+
+cluster/datadir/files.py lists all its files.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ ETCD_DATABASE = "member/snap/db"
 
 
 def default_names(name: str) -> tuple[str, str]:
-    """kvorum's and etcd's data directory for the member `name`, if none is set.
+    """The default names of the data directory of the member `name`: kvorum's, and etcd's.
 
     cluster/datadir/places.py chooses between them.
     """

@@ -55,7 +55,11 @@ _SERVICES = {"http": "etcd-server", "https": "etcd-server-ssl"}
 
 
 def _cluster(found: Mapping[tuple[str, int], str], values: Mapping[str, str], domain: str) -> dict[str, str]:
-    """The settings that the SRV records imply. `found` maps each record to its URL scheme."""
+    """The values of initial-cluster and initial-advertise-peer-urls that the SRV records imply.
+
+    `found` maps the host and port of each record to its URL scheme. Raises ConfigError unless exactly one record
+    matches this member's peer URL.
+    """
     peer = (
         values.get("initial-advertise-peer-urls")
         or values.get("listen-peer-urls")

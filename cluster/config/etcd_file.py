@@ -88,7 +88,10 @@ def _root(path: str, content: bytes) -> yaml.Node | None:
 
 
 def _settings(path: str, root: yaml.Node | None) -> Iterator[tuple[str, str, yaml.Node]]:
-    """Yield each setting's key, the name of its flag ("" if its group has no such key), and its value."""
+    """Yield three things for each setting in the file: its key as messages show it, its flag's name, and its value.
+
+    A setting in a nested group has the key GROUP.KEY, and the flag name "" if the group has no such setting.
+    """
     for key, node in _entries(root, set()).items():
         if key not in _GROUPS:
             yield key, key, node
@@ -120,7 +123,10 @@ def _is_null(node: Any) -> bool:
 
 
 def _text(path: str, key: str, node: yaml.Node) -> str | None:
-    """The value in flag syntax; None for the default."""
+    """Convert the YAML value `node` of the setting `key` to the string that its flag would have.
+
+    Returns None if the value is null or empty, which selects the default.
+    """
     name = etcd_settings.stable_name(key)
     if isinstance(node, yaml.SequenceNode) and all(isinstance(item, yaml.ScalarNode) for item in node.value):
         comma = "\\," if name.endswith("allowed-cn") else ","  # a common name may contain one

@@ -94,9 +94,10 @@ SUPPORTED: tuple[Setting, ...] = (
 _SUPPORTED_BY_NAME = {setting.name: setting for setting in SUPPORTED}
 
 DEFAULTS = {setting.name: setting.default for setting in SUPPORTED} | {"discovery-endpoints": "", "discovery-token": ""}
-"""The defaults of the etcd settings that are resolved together with kvorum's own.
+"""The defaults of the etcd-only settings that `translate` passes on to cluster/config/node.py.
 
-The two discovery settings are among them because only a new member rejects them.
+The two discovery settings are not supported. They are passed on because only a new member must reject them, and that is
+decided later.
 """
 
 _REFUSED = {
@@ -170,10 +171,13 @@ _GATES = {
     "StopGRPCServiceOnDefrag": "stop-grpc-service-on-defrag",
     "TxnModeWriteWithSharedBuffer": "txn-mode-write-with-shared-buffer",
 }
-"""The setting for each of etcd's feature gates. It has the name of etcd's flag before 3.6, without "experimental-"."""
+"""The setting that each of etcd's feature gates translates to.
+
+Each is named like the flag that etcd had for the feature before 3.6, without "experimental-".
+"""
 
 _ALL_ALPHA = ("CompactHashCheck", "InitialCorruptCheck", "SetMemberLocalAddr")
-"""The gates that AllAlpha sets and that have an effect here."""
+"""The feature gates that etcd's gate AllAlpha=true turns on, as far as they have an effect in kvorum."""
 _OWN = (*DEFAULTS, *_REFUSED, *_REMOVED, *_FIXED, *_NEEDLESS, "feature-gates")
 _BOOLEANS = {"1": "true", "t": "true", "0": "false", "f": "false"}
 

@@ -57,13 +57,16 @@ def shows_status(config: NodeConfig, url: str) -> bool:
 
 
 def _bypasses_etcd(config: NodeConfig) -> bool:
-    """Whether a plain port on loopback admits clients that etcd's API refuses, without the operator's consent."""
+    """Whether an unencrypted loopback port would admit clients that etcd's API refuses, and --insecure is not set."""
     return not config.insecure and not _admit_clients_of(config, config.listen_client, "tcp://127.0.0.1:0")
 
 
 def _admit_clients_of(config: NodeConfig, urls: Iterable[str], other: str) -> bool:
-    """Whether one of the listeners `urls` admits every client that the listener `other` admits. A Unix socket never
-    does, because its file permissions are unknown."""
+    """Whether every client that can use the listener `other` could also use one of the listeners `urls`.
+
+    It compares who can reach them, and whether they need a certificate. Unix sockets among `urls` do not count, because
+    their file permissions are unknown.
+    """
     return any(
         not listeners.path(url)
         and (_is_local(other) or not _is_local(url))
@@ -78,7 +81,10 @@ def needs_certificate(config: NodeConfig, url: str) -> bool:
 
 
 def advice(config: NodeConfig, *, at_metrics_port: bool = False) -> bytes:
-    """The error for a native client that has no key, or that has dialed the metrics port."""
+    """The error text for a native client that has no CURVE key, or that has connected to the metrics port by mistake.
+
+    If the client can correct that itself, an encoded Referral with the right address or key file follows the text.
+    """
     text = "kvorum:"
     referral = Referral()
     if at_metrics_port:

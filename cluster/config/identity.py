@@ -16,7 +16,7 @@ from storage.state.membership import Membership, first
 
 
 def first_members(config: NodeConfig) -> Membership:
-    """The initial membership, which applies until a Raft log entry changes it."""
+    """The membership that the member starts with, which applies until a Raft log entry changes it."""
     members = [pb.Member(ID=member.id, peerURLs=member.peer_urls) for member in config.members]
     return first(members, joins=config.joined)
 
@@ -67,8 +67,11 @@ class Node:
         return tags.HEADER + varint(len(body)) + body
 
     def hello(self, published: Sequence[pb.MemberPublish], request_bytes_max: int) -> pb.HelloResponse:
-        """The Hello response, which lists the endpoints of all `published` members. If there are none, it lists only
-        this member's, which the client has already reached."""
+        """The response to a native client's Hello request, which tells it the protocol, the limits and the endpoints.
+
+        `published` are the members that have announced their addresses through the Raft log. If there are none yet, the
+        response lists only this member, which the client has already reached.
+        """
         return pb.HelloResponse(
             protocol=wire.PROTOCOL,
             version=self.version,

@@ -29,8 +29,10 @@ PEER_URLS_MAX = 8
 
 
 class Unresolved(ConfigError):
-    """Raised when DNS lacks a name or a record that a first start needs. It may appear soon,
-    as a new pod's name does."""
+    """Raised when DNS lacks a name or a record that a first start needs.
+
+    A later attempt may succeed: the name of a new pod, for example, appears after a delay.
+    """
 
 
 class Member(NamedTuple):
@@ -92,9 +94,10 @@ def cluster_id(member_ids: list[int]) -> int:
 
 
 def resolve(name: str, advertised: Sequence[str], data_dir: str, values: Mapping[str, str]) -> InitialCluster:
-    """The cluster that the settings `values` describe. `advertised`: this member's peer addresses.
+    """The first members of the cluster and their ids, from the settings `values`.
 
-    Raises ConfigError, but only if `data_dir` has no member yet.
+    `name` is this member's name, and `advertised` are its peer addresses. Invalid settings raise ConfigError only if
+    `data_dir` has no member yet. Otherwise the reason is returned in InitialCluster.error.
     """
     token = values.get("initial-cluster-token", DEFAULT_TOKEN)
     has_member = data_names.names_its_members(data_dir)

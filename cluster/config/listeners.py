@@ -99,10 +99,12 @@ def check_free(url: str, *, reuse_port: bool = False) -> None:
 
 
 def open_all(front: Edge, urls: Iterable[str], *, first: bool, several: bool, http_only: bool = False) -> None:
-    """Make the edge listen on `urls`. Raises OSError with the URL as its filename.
+    """Bind `urls`, and pass the listening sockets to the gateway's server `front`.
+
+    Raises OSError with the URL as its filename.
 
     Args:
-      first: this is the first gateway process.
+      first: this is the first gateway process. The others skip Unix sockets.
       several: other processes may listen on the same ports.
       http_only: refuse gRPC.
     """

@@ -1,5 +1,7 @@
-"""Finds the entries of a data directory that the settings name. They do not keep it from counting as empty
-(cluster/datadir/files.py)."""
+"""Finds the files and folders in a data directory that the settings refer to, such as a log file.
+
+A data directory that contains only these still counts as empty (cluster/datadir/files.py).
+"""
 
 from __future__ import annotations
 

@@ -49,9 +49,11 @@ QUOTA_BYTES = 2 << 30
 QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd suggests. A larger one is allowed with a warning, as in etcd."""
 REQUEST_BYTES_LIMIT = 46 << 20
-"""Hard limit on the request size, regardless of max-request-bytes. An entry must fit into a WAL segment (64 MiB),
-together with the rest of its batch (storage.state.requests.GATHERED_BYTES) and the space that a leader reserves
-(storage/sizes/disk.py)."""
+"""The hard limit on the size of a request, whatever --max-request-bytes says.
+
+A request must fit into one WAL segment (64 MiB), together with the requests that are batched into the same entry
+(storage.state.requests.GATHERED_BYTES) and the WAL space that a leader keeps free (storage/sizes/disk.py).
+"""
 REQUEST_BYTES_SUGGESTED = 10 << 20
 """The largest suggested --max-request-bytes, because a large request delays all others.
 
@@ -69,7 +71,7 @@ ELECTION_MS_MAX = 50_000
 NAME_BYTES_MAX = 4096
 """The maximum length of --name, which appears in every log line and in the member list."""
 UINT32_MAX = (1 << 32) - 1
-"""The cap on the limits that the gateway and the request scanner keep in 32 bits. As milliseconds, it is 49 days."""
+"""The cap on the settings that C code stores in 32 bits, such as --max-txn-ops. As milliseconds, it is 49 days."""
 
 
 class NodeConfig(NamedTuple):
@@ -167,7 +169,7 @@ class NodeConfig(NamedTuple):
 
     @property
     def history_id(self) -> int:
-        """An id of the cluster together with the snapshot that its log builds on.
+        """The cluster's id, combined with the id of the snapshot from which the cluster was restored, if any.
 
         Members with different history ids must ignore each other: they would build different stores from the same
         entries.

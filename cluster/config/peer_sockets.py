@@ -20,7 +20,7 @@ _NO_PORT = "http://localhost:0"
 
 
 def without_sockets(values: Mapping[str, str], warn: Warn) -> tuple[Mapping[str, str], bool]:
-    """The settings without the Unix sockets, and whether the member has a peer port.
+    """Remove Unix sockets from a single member's peer URLs. Returns the settings, and whether a peer port remains.
 
     The settings of a member with peers stay as they are, and cluster/config/urls.py refuses their sockets.
     """

@@ -106,8 +106,9 @@ def resolve(get: Get, *, listens: bool, data_dir: str, warn: Warn) -> PeerTls:
 
 
 def _common_names(text: str) -> str:
-    """The names that --peer-cert-allowed-cn admits: each of its comma-separated parts, and the whole text.
+    """Expand --peer-cert-allowed-cn to a list that admits each comma-separated part, and also the whole text.
 
-    etcd splits the setting at commas, and release 89e0005 treated it as one name.
+    etcd splits the setting at commas, but release 89e0005 treated it as one name. In the result, a backslash escapes
+    the commas within a name.
     """
     return ",".join((text, text.replace(",", "\\,"))) if "," in text and "\\," not in text else text

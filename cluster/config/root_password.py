@@ -63,7 +63,10 @@ def read_from(file: BinaryIO, label: str) -> bytes:
 
 
 def can_read_again(path: str) -> bool:
-    """Whether another process finds the same file at this path. A pipe can be read only once."""
+    """Whether another process can read the same file at `path`.
+
+    That is not so for a relative path, a file descriptor such as /dev/stdin, or a pipe, which can be read only once.
+    """
     return os.path.isabs(path) and not path.startswith(_DESCRIPTORS) and os.path.isfile(path)
 
 

@@ -75,7 +75,7 @@ def named_file(flags: Mapping[str, str], environment: Mapping[str, str]) -> str:
 
 
 def _variables(prefix: str, environment: Mapping[str, str]) -> dict[str, str]:
-    """The variables that are meant as settings."""
+    """The environment variables with `prefix` that are meant as settings, without those of tools and of Kubernetes."""
     return {
         variable: text
         for variable, text in environment.items()

@@ -147,9 +147,10 @@ def ignore(settings: list[str], why: str, warn: Warn) -> None:
 
 
 def system_ca_file(setting: str, missing: str, warn: Warn) -> str:
-    """The system's CA file, which etcd also uses if `setting` requires certificates and the setting `missing` is unset.
+    """Warn that all of the system's CAs are trusted, and return the path of their file.
 
-    Raises ConfigError if the system has none.
+    As in etcd, they apply if `setting` requires certificates, but the CA setting named by `missing` is unset. Raises
+    ConfigError if the system has no such file.
     """
     chosen = os.environ.get("SSL_CERT_FILE")
     candidates = [chosen] if chosen else _SYSTEM_CA_FILES
@@ -160,9 +161,9 @@ def system_ca_file(setting: str, missing: str, warn: Warn) -> str:
 
 
 def versions(get: Get, *, used: bool) -> tuple[str, int, int]:
-    """The allowed cipher suites, and the lowest and the highest TLS version. Raises ConfigError.
+    """The allowed cipher suites in OpenSSL's syntax, and the lowest and the highest TLS version: 12, 13, or 0 if unset.
 
-    `used` says whether the port has TLS.
+    `used` says whether the port has TLS. Raises ConfigError.
     """
     ciphers = _ciphers(get)
     version_min, version_max = _version("tls-min-version", get), _version("tls-max-version", get)

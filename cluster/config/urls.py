@@ -82,7 +82,7 @@ def without_scheme(url: str) -> str:
 
 
 def for_clients(url: str) -> str:
-    """The URL in the form that etcd's clients expect."""
+    """Convert a URL to the form that etcd's clients expect: tcp:// to http://, and tls:// to https://."""
     if listeners.path(url):
         return url
     scheme, _, address = url.partition("://")

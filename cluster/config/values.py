@@ -33,7 +33,10 @@ def number(setting: str, get: Get) -> int:
 
 
 def unsigned(setting: str, get: Get, most: int) -> int:
-    """Parse a setting as a non-negative integer, clamped to `most`, which must mean "unlimited" in practice."""
+    """Parse a setting as a non-negative integer.
+
+    A value above `most` is silently lowered to it, so `most` must be large enough to mean "unlimited" in practice.
+    """
     value = number(setting, get)
     if value < 0:
         raise ConfigError(f"--{setting} {value}: expected 0 or more")

@@ -21,10 +21,10 @@ from collections.abc import Mapping, Sequence
 from cluster.runtime import atomic_file
 
 Counts = dict[tuple[str, ...], list[int]]
-"""Rows of numbers by key:
+"""The rows of counters by key. There are three kinds of key:
 
-    ("client", "unary" or "stream", version)     calls
-    ("method", type, path)                       see STARTED and the following names
+    ("client", "unary" or "stream", version)     the calls by clients of this API version
+    ("method", type, path)                       a gRPC method's counters; the constants below name the columns
     ("bytes",)                                   message bytes received and sent, uncompressed and without framing
 """
 
@@ -37,13 +37,13 @@ SENT = 2
 ENDED = slice(3, 20)
 """The columns of a method's row that count completed calls, by gRPC status."""
 LASTED = slice(20, 32)
-"""The columns that count timed calls by duration: one for each of BOUNDS_SECONDS, and a last one for longer calls.
+"""The latency histogram in a method's row: a column for each of BOUNDS_SECONDS, and one for longer calls.
 
-The wait for a lock or for leadership is not part of the duration, and a call with a bulk response is not timed
+The wait for a lock or for leadership is not part of the duration, and a call with a very large response is not timed
 (native/src/edge/edge.h).
 """
 LASTED_MS = 32
-"""The column with the total duration of timed calls, in milliseconds."""
+"""The column of a method's row with the sum of the durations in its latency histogram, in milliseconds."""
 BOUNDS_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 
 SLOW_METHODS = (

@@ -32,7 +32,7 @@ class Counter:
         self._cells[self._at] += amount
 
     def clear(self) -> None:
-        """Reset to 0, so that another member can use the slot."""
+        """Reset to 0. This is for a per-member counter whose member has left, so that another member can reuse it."""
         self._cells[self._at] = 0.0
 
 
@@ -63,7 +63,8 @@ class Gauge:
 
 
 class Histogram:
-    """Counts observations by size. Cells: one for each bound, one for larger values, then the sum."""
+    """A Prometheus histogram. From index `at` on, `cells` holds the count for each of the upper `bounds`, the count of
+    larger values, and the sum of all values."""
 
     __slots__ = ("_at", "_bounds", "_cells", "_least")
 
@@ -77,7 +78,7 @@ class Histogram:
         self.add(value, 1, value)
 
     def add(self, value: float, count: float, total: float) -> None:
-        """Add `count` observations of about `value`, whose sum is `total`."""
+        """Add `count` observations, whose sum is `total`, to the bucket that `value` falls into."""
         bucket = 0 if value <= self._least else bisect_left(self._bounds, value)
         self._cells[self._at + bucket] += count
         self._cells[self._at + len(self._bounds) + 1] += total

@@ -27,7 +27,7 @@ HELP = {
 
 
 def read() -> dict[str, float]:
-    """The values of the metrics in HELP. Empty if daily snapshots are off."""
+    """The age, existence and last result of the daily snapshots, by metric name. Empty if daily snapshots are off."""
     state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
     if not state:
         return {}

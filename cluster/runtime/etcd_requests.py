@@ -41,7 +41,7 @@ REQUEST_TYPES: dict[int, str] = {
     Method.ROLE_GET: "AuthRoleGet",
     Method.ROLE_LIST: "AuthRoleList",
 }
-"""The client requests whose duration is measured, by method."""
+"""The label `type` of etcd_server_request_duration_seconds for each method whose duration is measured."""
 
 APPLIED_TYPES: dict[int, str] = {
     **_WRITES,
@@ -49,7 +49,7 @@ APPLIED_TYPES: dict[int, str] = {
     Method.LEASE_CHECKPOINT: "LeaseCheckpoint",
     Method.MEMBER_PUBLISH: "ClusterMemberAttrSet",
 }
-"""The records of the Raft log that have a counterpart in etcd, by method."""
+"""The label `op` of etcd_server_apply_duration_seconds for each method in the Raft log that etcd has too."""
 
 _NOT_READY = "etcdserver: can only promote a learner member which is in sync with leader"
 _NOT_STARTED = "etcdserver: re-configuration failed due to not enough started members"
@@ -62,4 +62,7 @@ PROMOTE_FAILURES = {
     _TIMED_OUT: _TIMED_OUT,
     "": "other",
 }
-"""The reason of a failed promotion, by the error that the client gets; the key "" covers all other errors."""
+"""The label `Reason` of a failed promotion of a learner, by the error text that the client gets.
+
+The key "" covers all other errors.
+"""

@@ -78,8 +78,8 @@ def errno_of(error: BaseException | None) -> int | None:
 def exit_for_setting(error: BaseException) -> Exit:
     """The exit code for a file, an address or another resource that a setting names and that cannot be used.
 
-    It depends on the first errno among `error` and its causes. Without one,
-    the setting or the content of its file is invalid.
+    It is UNAVAILABLE if the first errno among `error` and its causes may go away by itself. It is USAGE if only a
+    person can correct that errno, or if there is none, which means that the setting or its file's content is invalid.
     """
     code = errno_of(error)
     if code is None or code in _LASTING:

@@ -26,7 +26,7 @@ PROBES = {
     "/livez": ("serializable_read", "processes"),
     "/readyz": ("data_corruption", "serializable_read", "linearizable_read", "non_learner"),
 }
-"""The Kubernetes probes and their checks. `processes` is kvorum's own."""
+"""The names of the checks that each Kubernetes probe runs. All but `processes` are etcd's."""
 
 
 class HealthMetrics(MetricSet):
@@ -92,9 +92,9 @@ class HealthChecks:
         return ApplyMetrics()
 
     def is_unready(self) -> bool:
-        """Whether apply reports that the member is not ready, or a process does not serve its ports.
+        """Whether the apply process reports that the member is not ready, or another process does not serve its ports.
 
-        Apply is read first, because the gateways follow its state.
+        The report of apply is read first, because the gateways serve or refuse clients according to its state.
         """
         if not self._run_dir:
             return False
@@ -109,15 +109,15 @@ class HealthChecks:
         return ""
 
     def awaits_data(self) -> bool:
-        """Whether apply reports that it is catching up or waiting, and does not hang."""
+        """Whether the member is catching up with its leader or `is_waiting`, and the apply process does not hang."""
         path = os.path.join(metrics_directory(self._run_dir), "apply")
         is_catching_up = bool(self._apply.value(path, "kvorum_member_catching_up"))
         return (is_catching_up or self.is_waiting()) and not self.does_apply_hang()
 
     def is_waiting(self) -> bool:
-        """Whether apply reports that this member awaits its admission or its cluster's data.
+        """Whether the apply process reports that this member is not yet admitted to its cluster, or lacks its data.
 
-        cluster/apply/readiness.py decides that.
+        Such a member serves no data (cluster/apply/readiness.py).
         """
         path = os.path.join(metrics_directory(self._run_dir), "apply")
         return bool(self._apply.value(path, "kvorum_member_waiting"))
@@ -126,7 +126,7 @@ class HealthChecks:
         return 0 < self._apply_turned_at() < time.time() - self._hang_seconds
 
     def is_apply_down(self) -> bool:
-        """Whether apply keeps crashing, and does not run now."""
+        """Whether the apply process is in a crash loop, and is not running at the moment."""
         return "apply" in crash_loops.read(self._run_dir) and not self._apply_turned_at()
 
     def _apply_turned_at(self) -> float:

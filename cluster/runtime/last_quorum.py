@@ -1,5 +1,7 @@
 """What a member records to recognize a second cluster with its ID (cluster/replica/identity/second_cluster.py).
 
+A *second cluster* arises if --force-new-cluster is used on one member while the others still run.
+
     DATA-DIR/quorum.json       when this member last had a leader, and its peers at that time
     RUN-DIR/second-cluster     the members of a second cluster that it hears now, for `kvorumctl check health`
 
@@ -25,6 +27,8 @@ WRITE_SECONDS = 0.5
 
 
 class LastQuorum(NamedTuple):
+    """When this member last had a leader, and who the voters and its peers were at that time."""
+
     time_ms: int
     """When this member last had a leader, by this machine's clock; 0 if that is unknown."""
     voters: frozenset[int]
@@ -54,8 +58,8 @@ def read(data_dir: str) -> LastQuorum:
 def write(data_dir: str, quorum: LastQuorum, before: LastQuorum = UNKNOWN) -> None:
     """Record `quorum` in the data directory. Raises OSError.
 
-    `before` is what the file holds, if that is known. If only the time differs from it,
-    the time is overwritten in place.
+    `before` is what the file holds, if that is known. If only the time differs from it, the time is overwritten in
+    place, without a sync.
     """
     path = Path(data_dir, _QUORUM)
     head = f"[{quorum.time_ms:20}"
@@ -69,7 +73,7 @@ def write(data_dir: str, quorum: LastQuorum, before: LastQuorum = UNKNOWN) -> No
 
 
 def second_cluster(run_dir: str) -> list[str]:
-    """A description of each member of a second cluster with this cluster's ID that this member currently hears."""
+    """A description of each member of a second cluster from which this member currently receives messages."""
     try:
         return Path(run_dir, _SECOND_CLUSTER).read_text().splitlines()
     except FileNotFoundError:
@@ -87,6 +91,10 @@ class Recorder:
         threading.Thread(target=self._run, daemon=True).start()
 
     def record(self, quorum: LastQuorum, heard: list[str]) -> None:
+        """Pass the thread the newest `quorum`, and the descriptions `heard` of a second cluster's members.
+
+        A change of the voters or URLs is written at once, and anything else within WRITE_SECONDS.
+        """
         before = self._newest[0]
         self._newest = (quorum, heard)
         if quorum[1:] != before[1:]:

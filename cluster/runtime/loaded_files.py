@@ -19,7 +19,8 @@ from cluster.runtime.state_file import StateFile
 class Loaded(NamedTuple):
     """The state of one file with certificates or keys, as a process has loaded it.
 
-    `begins` and `ends` belong to the certificate that expires first. `error` says why the file is unusable now.
+    `begins` and `ends` are the validity period, in Unix seconds, of the certificate that expires first; None without a
+    certificate. `error` says why the file on disk is unusable now.
     """
 
     path: str

@@ -34,7 +34,7 @@ class Limit(NamedTuple):
 
 
 class Settings(Protocol):
-    """The part of NodeConfig that affects the sizes."""
+    """The part of NodeConfig that affects the sizes of a process's caches and buffers."""
 
     @property
     def cache_bytes(self) -> int | None: ...
@@ -51,9 +51,10 @@ class Settings(Protocol):
 
 
 def fit(settings: Settings | None = None) -> Limit:
-    """Set storage.sizes.memory.SIZES to suit the memory limit, and return that limit.
+    """Size this process's caches and buffers (storage.sizes.memory.SIZES) for the memory limit, and return that limit.
 
-    Call it at the start of a process that opens a store or serves clients.
+    The limit is halved if the data or the WAL is on a tmpfs. Call it at the start of a process that opens a store or
+    serves clients.
     """
     limit = read()
     if settings is None:

@@ -56,7 +56,7 @@ OWN = "own"
 """A placeholder label value that /metrics replaces by the id of this member."""
 _HEAD_CELLS = 1
 SLOTS = 40
-"""Maximum number of members with metrics at one time: storage.log.configuration.MEMBERS_MAX."""
+"""The most members that can have per-member metrics at one time. It equals storage.log.configuration.MEMBERS_MAX."""
 _SLOT = "slot "
 
 
@@ -139,7 +139,10 @@ class MetricSet:
         return Histogram(self._cells, at, bounds)
 
     def sparse(self, metric: M) -> M:
-        """Hide the most recently declared histogram or counter until its first update."""
+        """Hide `metric` from /metrics until its first update, and return it.
+
+        It must be the histogram or counter that was declared last.
+        """
         self._sparse.add(self.series[-1].at)
         return metric
 
@@ -176,7 +179,7 @@ class MetricSet:
 
 
 class PerMember(dict[int, M]):
-    """One metric for each member, by its id. The first lookup of a member assigns it a free slot."""
+    """One metric for each member, by its id. A member's first lookup assigns it a free metric from `all`."""
 
     def __init__(self, slots: Slots, all: Sequence[M]) -> None:
         super().__init__()
@@ -190,8 +193,11 @@ class PerMember(dict[int, M]):
 
 
 class Slots:
-    """Assigns members to slots. Members come and go while the process runs, but the file's layout is fixed, so it has
-    SLOTS instances of each per-member metric, and cells with the member id of each slot."""
+    """Assigns each member a slot, which is its index in every per-member metric.
+
+    Members come and go while the process runs, but the file's layout is fixed. So the file has SLOTS instances of each
+    per-member metric, and from cell `at` on it has the member id of each slot.
+    """
 
     def __init__(self, at: int) -> None:
         self._cells = _cells(bytearray())
@@ -199,7 +205,7 @@ class Slots:
         self._assigned: dict[int, int] = {}
 
     def bind(self, cells: Cells) -> None:
-        """Use these cells, and the slots that an earlier process has assigned in them."""
+        """Keep the member ids in `cells` from now on, and adopt those that an earlier process has left there."""
         self._cells = cells
         ids = [id_at(cells, self._at, slot) for slot in range(SLOTS)]
         self._assigned = {member: slot for slot, member in enumerate(ids) if member}
@@ -223,7 +229,7 @@ class Slots:
 
 
 def id_at(cells: Cells, at: int, slot: int) -> int:
-    """The member that a slot belongs to, 0 if it is free."""
+    """The id of the member in `slot`; 0 if it is free. The ids begin at cell `at`, and take two cells each."""
     return int(cells[at + 2 * slot]) << 32 | int(cells[at + 2 * slot + 1])
 
 
@@ -239,7 +245,10 @@ class MemberMetricSet(MetricSet):
     def per_member(
         self, declare: Callable[[str, str, Labels], M], name: str, help: str, labels: Labels
     ) -> PerMember[M]:
-        """Declare a metric for each member. Its id is the value of the first label."""
+        """Declare a metric for each member, with a method such as `counter` or `gauge` as `declare`.
+
+        /metrics shows the member's id as the value of the first of `labels`.
+        """
         (label, _), *others = labels
         return PerMember(self.slots, [declare(name, help, ((label, f"{_SLOT}{i}"), *others)) for i in range(SLOTS)])
 
@@ -256,6 +265,7 @@ class MemberMetricSet(MetricSet):
                         metrics.pop(gone).clear()
 
     def labels(self, series: SeriesSpec, cells: Cells | None) -> Labels | None:
+        """The labels of a series, with its member's id filled in; None if it is hidden or its slot is free."""
         if not series.labels or not series.labels[0][1].startswith(_SLOT):
             return super().labels(series, cells)
         slot = int(series.labels[0][1].removeprefix(_SLOT))

@@ -26,7 +26,7 @@ BOUNDS_SECONDS = exponential_buckets(0.0001, 18)
 
 
 class _File(MetricSet):
-    """A metric set that holds plain rows of counters. Declaring them as series would take a thousand."""
+    """A metric set that holds plain rows of counters, which saves declaring about a thousand series."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -37,9 +37,10 @@ class _File(MetricSet):
 
 
 def open_rows(beside: str | None) -> Cells:
-    """Open the counters of a process for writing. They continue those of its predecessor.
+    """Open this process's call counters for writing. After a restart, they continue from their old values.
 
-    `beside` is the file of the process's metric set, or None for private memory.
+    `beside` is the path of the process's metrics file, to which ".native" is appended. With None, the counters are in
+    private memory.
     """
     file = _File()
     file.open(f"{beside}.native" if beside else None)

@@ -25,7 +25,7 @@ class Disk(NamedTuple):
 
 class NodeFacts(NamedTuple):
     usage: Mapping[str, Mapping[str, float]]
-    """The result of `usage_of` for each process, by name."""
+    """The memory, CPU time and open files of each process (cluster/runtime/usage.py), by the process's name."""
     crash_looping: list[str]
     disks: Mapping[str, Disk]
     """The file systems of the directories "data" and "wal", which may be the same one."""

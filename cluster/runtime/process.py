@@ -15,7 +15,8 @@ from storage.engine.rocks_errors import StoreDamaged
 
 
 class Process:
-    """Sets up the current process as part of a node: its end with its parent, its memory sizes and its signals.
+    """Sets up the current process as part of a node: it ends when its parent does, sizes its caches for the memory
+    limit, and ignores SIGINT.
 
     SIGTERM sets `stopping`, which the process's loop checks at least every tick.
     """
@@ -42,8 +43,11 @@ class Process:
         gc.set_threshold(50_000, 20, 100)
 
     def wake_without_preempting(self) -> None:
-        """Switch to SCHED_BATCH, so that this thread does not preempt its waker, which may be about to respond to a
-        client. Its share of the CPUs stays the same. A policy that the operator has chosen is kept."""
+        """Switch to SCHED_BATCH, so that this thread does not preempt the process that wakes it.
+
+        That process may be about to respond to a client. This thread's share of the CPUs stays the same, and a policy
+        that the operator has chosen is kept.
+        """
         try:
             if os.sched_getscheduler(0) == os.SCHED_OTHER:
                 os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))

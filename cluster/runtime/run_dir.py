@@ -37,7 +37,7 @@ MARK = "OWNER"
 SOCKET_PATH_MAX = 107
 """The maximum length of a Unix socket's path. Linux's sun_path has 108 bytes with the final zero."""
 _NAME_MAX = 20
-"""Bytes reserved for the names of sockets."""
+"""The bytes of a socket's path that are reserved for its file name within the run directory."""
 _FILES = frozenset({MARK, "node.json", "metrics", "secret", "shown-revision", "clock-offset"})
 LOST_SECONDS = 1.0
 """How long an entry of the run directory must be missing to count as lost.
@@ -90,7 +90,7 @@ class RunDir:
                 return cls(path, _lock(path))
 
     def missing(self) -> list[str]:
-        """The relative paths of the entries that existed at an earlier call and no longer exist."""
+        """The relative paths of the node's sockets and files that have disappeared since an earlier call."""
         present = set(_entries(self.path))
         self._expected |= present
         return sorted(self._expected - present)
@@ -106,7 +106,10 @@ class RunDir:
 
 
 def _entries(path: str) -> Iterator[str]:
-    """The entries that a running node never removes: sockets, _FILES, and the metrics."""
+    """Yield the relative paths of those entries in the run directory `path` that a running node never removes.
+
+    These are the sockets, the files named in _FILES, and the metrics files.
+    """
     with contextlib.suppress(FileNotFoundError, NotADirectoryError):
         for entry in list(os.scandir(path)):
             if entry.name in _FILES or not (entry.is_file() or entry.is_dir() or entry.is_symlink()):
@@ -117,9 +120,9 @@ def _entries(path: str) -> Iterator[str]:
 
 
 def _lock(path: str) -> int:
-    """Lock and mark a directory that was just created. Returns the file descriptor that holds the lock.
+    """Lock a directory that was just created, and create OWNER in it. Returns the file descriptor that holds the lock.
 
-    Raises BlockingIOError or FileNotFoundError if another supervisor is removing it as stale.
+    Raises BlockingIOError or FileNotFoundError if another supervisor is removing the directory as stale.
     """
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

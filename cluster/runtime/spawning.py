@@ -15,8 +15,8 @@ def spawn(arguments: list[str], *, inherit: int | None = None, environment: dict
 
     The child has a process group of its own: Ctrl-C in a terminal reaches only the parent, which then stops the others
     in order. It imports from where this module was imported, whatever the current directory contains (-P). It inherits
-    stdin, stdout, stderr and the file descriptor `inherit`, and nothing else. Raises OSError if the system can't start
-    a process.
+    only stdout, stderr and the file descriptor `inherit`; its stdin is /dev/null. Raises OSError if the system can't
+    start a process.
     """
     if sys.flags.isolated:  # as in the release tree, whose Python must not load the packages of the host's
         environment = {name: text for name, text in environment.items() if not name.startswith("PYTHON")}

@@ -1,7 +1,7 @@
 """How long a node and its processes may take to stop. Each period must end before the one around it does:
 
-    a dismissal  <  the last streams  <  a gateway's drain  <  SIGTERM to SIGKILL for one process  <  the whole node
-      <  the service manager's timeout
+    watch ends its streams  <  a gateway ends the remaining streams  <  a gateway finishes its calls
+      <  SIGTERM to SIGKILL for one process  <  the whole node  <  the service manager's timeout
 
 The last one is in ops/systemd/kvorum.service and in the Helm chart. tests/test_related_limits.py checks it.
 """
@@ -13,14 +13,14 @@ from typing import Final
 GATEWAYS_MAX: Final = 64
 """The most gateway processes of a node."""
 DISMISSAL_SECONDS: Final = 1.0
-"""How long the watch process may take to end streams in good order."""
+"""How long a stopping watch process may take to end its streams so that their clients can resume elsewhere."""
 STREAMS_SECONDS: Final = 1.5
-"""How long after the start of its drain a gateway ends the streams that are still open.
+"""How long a stopping gateway waits before it ends the streams that are still open.
 
-The rest of the drain is for sending their errors.
+The rest of DRAIN_SECONDS is for sending their errors.
 """
 DRAIN_SECONDS: Final = 2.0
-"""How long a gateway lets the calls in progress finish."""
+"""How long a stopping gateway lets the calls in flight finish."""
 GRACE_SECONDS: Final = 5.0
 """The time between the supervisor's SIGTERM and its SIGKILL."""
 
@@ -36,5 +36,9 @@ def gateways_grace_seconds(gateways: int) -> float:
 
 
 def node_stop_seconds(gateways: int) -> float:
-    """The time until the last SIGKILL, if every process ignores SIGTERM: the gateways, then watch, apply and raft."""
+    """The longest time that the supervisor needs to stop a node with this many gateways.
+
+    It is reached if every process ignores SIGTERM and must be killed: first the gateways, then watch, apply and raft in
+    turn.
+    """
     return gateways_grace_seconds(gateways) + 3 * GRACE_SECONDS

@@ -33,7 +33,10 @@ def given_settings(arguments: dict[str, object]) -> dict[str, str]:
 
 
 def gathered_settings(arguments: dict[str, Any], note: Warn = log.warn) -> dict[str, str]:
-    """The settings from the flags, the environment and the file."""
+    """A node's settings by name, merged from the parsed flags, the environment and the configuration file.
+
+    `note` receives the warnings.
+    """
     flags = given_settings(arguments)
     if arguments["config_file"]:
         flags["config-file"] = str(arguments["config_file"])
