@@ -24,11 +24,11 @@ class CallMeter:
     """Counts the calls that pass through one socket, and measures their latency.
 
     Args:
-      rows: a memoryview of the counters, METER_ROW doubles for each of METER_METHODS.
+      rows: a memoryview of the counters, with one row of doubles for each method (cluster/runtime/native_calls.py).
       bounds: the upper bounds of the latency buckets, in seconds.
       address: returns a client's address; "" for a process of this node, None if the client has disconnected. The
         node's own processes are not counted, because a gateway counts its calls itself.
-      tracker: gets the source of every call and the slow calls, also those of the node's own processes.
+      tracker: records who made each call, and which calls were slow, also for the node's own processes.
     """
 
     def __init__(
@@ -63,6 +63,10 @@ class CallMeter:
             _received(client, batch, len(batch), now)
 
     def _new_client(self, identity: bytes) -> Any:
+        """Create the C state that tracks a client's pending calls, and register the client with the tracker, if any.
+
+        Returns None for a process of this node if there is no tracker, because nothing is then recorded for it.
+        """
         address = self._address(identity)
         number = 0
         if self._tracker is not None:
@@ -81,8 +85,10 @@ class CallMeter:
             _sent(client, batch, len(batch), now)
 
     def undeliverable(self, identity: bytes, now: float) -> None:
-        """End the calls of a client as canceled, because a response has found it gone. By the time that `tick` notices,
-        they would appear slow."""
+        """Count a client's pending calls as canceled, because sending a response has shown that it is gone.
+
+        If that were left to `tick`, which notices it later, the calls would appear slow.
+        """
         client = self._clients.get(identity)
         if client is not None:
             lib.meter_disconnected(client, now)

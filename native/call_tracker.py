@@ -2,6 +2,9 @@
 
 The call meter fills the tracker in C, from the batches that pass through a socket. No Python runs for a call unless it
 is slow. The tracker knows connections and token slots; cluster/apply/activity.py maps them to addresses and users.
+
+Calls are counted by *source*: the connection to this process, the client's connection at a gateway if the call came
+through one, and the *token slot*, a small number that stands for the call's auth token.
 """
 
 from __future__ import annotations
@@ -30,8 +33,11 @@ class Client(NamedTuple):
 
 
 class SlowCall(NamedTuple):
-    """A call that took too long. `request` and `error` have at most HEAD_BYTES.
-    `request` can contain a value or a password."""
+    """A call that took longer than the tracker's `slow_seconds`. `slot` is its token slot, and `code` its gRPC status.
+
+    `request` and `error` are the first HEAD_BYTES of the request and of the error text. `request` can contain a value
+    or a password.
+    """
 
     client: Client
     slot: int
@@ -76,12 +82,15 @@ class CallTracker:
 
     @property
     def sources(self) -> int:
-        """The number of counts that `take_counts` would return."""
+        """The number of sources that have made calls since the last `take_counts`."""
         return int(self.pointer.source_count)
 
     def take_counts(self) -> tuple[list[tuple[Client, int, int, int]], int]:
-        """Return and reset the counts: the client, gateway connection, token slot and number of calls of each source,
-        and the number of calls of sources beyond SOURCES_MAX."""
+        """Return the numbers of calls since the last time, and reset them. Closed connections are then forgotten.
+
+        The first result has (client, connection at the gateway, token slot, calls) for each source. The second is the
+        number of calls that were not attributed, because there were more than SOURCES_MAX sources.
+        """
         tracker = self.pointer
         clients = self._clients
         rows = _COUNT.iter_unpack(ffi.buffer(tracker.counts, tracker.source_count * _COUNT.size))
@@ -93,7 +102,10 @@ class CallTracker:
         return counts, uncounted
 
     def take_slow(self) -> tuple[list[SlowCall], int]:
-        """Return and forget the first SLOW_MAX slow calls since the last time, with the number of further ones."""
+        """Return the slow calls since the last time, and forget them.
+
+        At most SLOW_MAX are recorded. The second result is the number of slow calls beyond those.
+        """
         count = self.pointer.slow_count
         self.pointer.slow_count = 0
         calls = [

@@ -60,7 +60,8 @@ SETUP = HERE / "mypyc_setup.py"
 INTERPRETED = "INTERPRET_KVORUM"
 """The environment variable that, if it is not empty, makes the interpreter run everything."""
 ACCEPT_QUICK = "TEST_KVORUM_QUICK_BUILD"
-"""The environment variable that, if it is not empty, allows a quick build where there is no optimized one."""
+"""The environment variable that, if it is not empty, lets a process use an unoptimized build (`--quick`) when there is
+no optimized one."""
 QUICK_FLAGS = "-O0 -g0 -w -pipe"
 why_interpreted = "prefer() was not called"
 """Why this process and its forks import the sources; "" if they import the compiled modules."""
@@ -304,7 +305,10 @@ MODULES = {
         "cluster.watch.watchd",
     ],
 }
-"""The groups that are compiled together. Each is one library, which the processes of a node share in memory."""
+"""The modules to compile, by the name of their group.
+
+Each group is compiled into one library, which the processes of a node share in memory.
+"""
 
 
 def source(module: str) -> str:
@@ -325,7 +329,7 @@ def checksum() -> str:
 
 
 def current() -> Path | None:
-    """The build of these sources, if there is one."""
+    """The directory of the compiled modules that match the present sources; None if they have not been built."""
     build = BUILDS / checksum()
     if os.environ.get(ACCEPT_QUICK) and not build.is_dir():
         build = build.with_suffix(".quick")
@@ -335,8 +339,9 @@ def current() -> Path | None:
 def prefer() -> bool:
     """Import compiled modules from now on, if there is a build of exactly these sources. Returns whether it does.
 
-    Call it before any of MODULES is imported. Afterwards it keeps to the sources, because a compiled module uses the
-    constants and classes of the other compiled ones directly, and those would not be initialized.
+    Call it before any of MODULES is imported. If one has been imported from its source, all stay interpreted: a
+    compiled module uses the constants and classes of the other compiled ones directly, and those would not be
+    initialized. `why_interpreted` gets the reason for a result of False.
     """
     global why_interpreted
     build = current()
@@ -374,7 +379,10 @@ def tools_checksum() -> str:
 
 def all_sources_checksum() -> str:
     """The checksum of all Python sources, including the interpreted modules, whose types and `Final` constants mypyc
-    inlines. Like that of the tools, it is too expensive to compute when a node starts."""
+    inlines.
+
+    It is too expensive to compute when a node starts, so only `main` compares it, as it does `tools_checksum`.
+    """
     found = hashlib.sha256()
     for package in ("kvorum", "cluster", "storage", "native"):
         for path in sorted([*(ROOT / package).rglob("*.py"), *(ROOT / package).rglob("*.pyi")]):
@@ -383,7 +391,10 @@ def all_sources_checksum() -> str:
 
 
 def intermediate_dir(suffix: str) -> Path:
-    """The folder for intermediate files. A change of the tools selects a new folder, and deletes the old one."""
+    """The folder for the intermediate files of the present compiler and tools. It deletes the folders of earlier tools.
+
+    `suffix` is ".quick" for an unoptimized build, and otherwise "".
+    """
     folder = KEPT / f"{tools_checksum()}{suffix}"
     for other in KEPT.iterdir():
         if other.is_dir() and other != folder and other.suffix == suffix:
@@ -392,7 +403,10 @@ def intermediate_dir(suffix: str) -> Path:
 
 
 def main(arguments: list[str]) -> int:
-    """Build, unless there is a build already. Returns the exit code."""
+    """Remove outdated builds, and compile unless an up-to-date build exists. Returns the exit code.
+
+    With --prune it only removes. With --quick it compiles without optimization, unless there is an optimized build.
+    """
     if arguments not in ([], ["--quick"], ["--prune"]):
         sys.exit("usage: python -m native.compile [--quick | --prune]")
     KEPT.mkdir(parents=True, exist_ok=True)
@@ -423,7 +437,10 @@ def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
 
 
 def make(build: Path, made_from: str) -> int:
-    """Compile everything into the directory `build`, and record `made_from` with it. Returns the exit code."""
+    """Compile all MODULES into the directory `build`, and delete all other builds. Returns the exit code.
+
+    `made_from` has the checksums of the tools and the sources. It is stored in the build's file `inputs`.
+    """
     duration = "for the tests, about a minute" if build.suffix else "about 7 minutes of CPU time"
     print(f"kvorum: compiling the modules on the path of a request ({duration})", file=sys.stderr)
     kept = intermediate_dir(build.suffix)

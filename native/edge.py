@@ -105,7 +105,7 @@ _METHODS_MAX = 256
 _RECORD = struct.Struct("<IBBHQ")
 _EVENT = struct.Struct("<QQIIIBBH")
 SPAN = struct.Struct("<QQ56s")
-"""The payload of TRACED: when the call began and ended, in nanoseconds since 1970, and its traceparent."""
+"""The payload of a TRACED event: when the call began and ended, in nanoseconds since 1970, and its W3C traceparent."""
 assert _EVENT.size == ffi.sizeof("struct edge_event")
 assert SPAN.size == ffi.sizeof("struct edge_span")
 
@@ -178,15 +178,18 @@ class TlsError(Exception):
 
 
 def record(kind: int, call: int, payload: bytes = b"", *, status: int = 0, method: int = 0) -> bytes:
-    """One record for deliver(): edge.h lists the kinds."""
+    """Encode one record for Edge.deliver: a response or a command for the call or connection with the id `call`.
+
+    `kind` is REPLY, SEND, END or another value of `enum edge_answer` in edge.h.
+    """
     return _RECORD.pack(len(payload), method, kind, status, call) + payload
 
 
 def json_key_values(data: bytes, at: int, end: int, room: int) -> tuple[bytes, int]:
-    """Convert adjacent KeyValue records of one protobuf field, from data[at] on, to JSON. Returns the text, and the
-    offset at which the rest begins.
+    """Convert the encoded KeyValues of one repeated protobuf field in data[at:end] to comma-separated JSON objects.
 
-    The text has at most `room` bytes, and is empty if the first record is unusual or too large.
+    Returns the text, and the offset of the first record that was not converted. The conversion stops at a record that
+    the C code does not handle, or whose text might exceed `room` bytes in total. So the text can be empty.
     """
     if not 0 <= at <= end <= len(data):
         raise ValueError("edge: the records are not within the data")
@@ -268,7 +271,7 @@ class Edge:
 
     @property
     def tls_error(self) -> str:
-        """The last error of tls()'s files; "" if there was none."""
+        """Why the TLS files last failed to load; "" if they never have."""
         return ffi.string(lib.edge_tls_error(self._edge)).decode(errors="replace")  # type: ignore[no-any-return]
 
     @property
@@ -281,9 +284,9 @@ class Edge:
         return int(lib.edge_fileno(self._edge))
 
     def poll(self, timeout: float = 0) -> Batch:
-        """Wait up to `timeout` seconds for something to do, and do all of it. A signal ends the wait.
+        """Wait up to `timeout` seconds for network activity, handle it, and return the new calls and events.
 
-        Raises OSError if the edge has become unusable.
+        A signal ends the wait. Raises OSError if the edge has become unusable.
         """
         batch = self._batch
         if lib.edge_poll(self._edge, int(timeout * 1000), batch):
@@ -330,8 +333,11 @@ class Edge:
         return found
 
     def fail(self, status: int, text: str, methods: bytes) -> int:
-        """Fail all pending calls of these methods. Streams are left to the caller, except those whose messages are
-        calls. Returns the number of failed calls."""
+        """End the pending calls of the methods whose numbers are in `methods` with this gRPC status and text.
+
+        Returns the number of failed calls. The caller must end streams itself, except those of the shape CALLS, each of
+        whose messages is a call.
+        """
         return int(lib.edge_fail(self._edge, methods, len(methods), status, text.encode()))
 
     def drain(self, grace: float) -> int:
@@ -343,15 +349,21 @@ class Edge:
         return int(lib.edge_drain(self._edge, int(grace * 1000)))
 
     def set_mode(self, mode: int) -> None:
-        """Set how clients are treated: SERVE, HOLD, REFUSE or SHUT (see edge_port_mode in edge.h). Raises OSError if a
-        closed port cannot be opened again."""
+        """Set how new connections are treated. Raises OSError if a closed port cannot be opened again.
+
+        SERVE serves them. HOLD delays the HTTP/2 handshake, for which gRPC clients wait. REFUSE closes them, unless
+        they promptly send a request that is not gRPC. SHUT also closes the TCP ports. edge_port_mode in edge.h has the
+        details.
+        """
         if lib.edge_set_mode(self._edge, mode):
             number = ffi.errno
             raise OSError(number, f"cannot listen on the client port again: {os.strerror(number)}")
 
     def trace(self, per_million: int) -> None:
-        """Report calls with TRACED: those that their client samples, and `per_million` of the others. -1 turns tracing
-        off."""
+        """Report a TRACED event for each call that its client samples, and for `per_million` of the others.
+
+        -1 turns tracing off.
+        """
         lib.edge_trace(self._edge, per_million)
 
     def stats(self) -> dict[str, int]:
@@ -368,8 +380,11 @@ class Edge:
         return list(memoryview(ffi.buffer(stats)).cast("Q"))
 
     def version_stats(self) -> list[tuple[str, list[int]]]:
-        """Each client-api-version, and how many calls of each method, by number, began with it. The first is "unknown",
-        for calls without a version; the second is "other", for versions that didn't fit into the table."""
+        """For each value of the gRPC metadata client-api-version, the counts of started calls by method number.
+
+        The first version is "unknown", for calls without that metadata. The second is "other", for versions that didn't
+        fit into the table.
+        """
         text = ffi.new("char[]", _VERSION_TEXT_BYTES)
         length = ffi.new("uint32_t *")
         started = ffi.new("uint64_t[]", _METHODS_MAX)

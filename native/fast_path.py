@@ -1,4 +1,8 @@
-"""Applies the plain puts of a batch in C (native/src/fast_path/fast_path.h)."""
+"""Applies the plain puts of a batch in C (native/src/fast_path/fast_path.h).
+
+A *batch* is a sequence of encoded requests, its *records*. A *plain put* has a key and a value, and no lease or option.
+Applying one updates the key cache and encodes the rows that the caller then writes to the store.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +31,15 @@ _unpack: Final = ffi.unpack
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
 class FastPathResult:
-    """Puts that were applied, each at a revision of its own."""
+    """The result of applying `puts` consecutive plain puts, each at its own revision. `rows` has their rows."""
 
     puts: int
     rows: bytes
     ends: list[int]
-    """ENDS integers per put, which native.offsets names: the ends of its parts in `rows`, and its age."""
+    """ENDS integers for each put, which native.offsets names: where its row keys and its event end in `rows`, and the
+    number of revisions since the key's previous change."""
     cost: int
-    """The total cost (storage.mvcc.limits)."""
+    """The total cost of these puts: a number of bytes by which storage.mvcc.limits bounds the work of one log entry."""
     put_bytes: int
     """The total size of the keys and values."""
 

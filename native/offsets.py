@@ -25,4 +25,4 @@ EVENT_END: Final = 3
 
 # fast_path.h: the field of a put that follows the four above
 CHANGE_AGE: Final = 4
-"""The offset of a put's age: the revisions since the key's previous change, or 0 if the key did not exist."""
+"""The index, among a put's integers, of its age: the revisions since the key's previous change, or 0 for a new key."""

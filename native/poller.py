@@ -58,12 +58,17 @@ class TlsConfig(NamedTuple):
 
 
 class Router(NamedTuple):
-    """A ROUTER of native/src/zmtp/zmtp.h, which gives each connection an identity. It takes ownership of the listening
-    sockets `fds`. The limits are `message_max` bytes for a received message, `queue_max` queued messages for a client,
-    and `connections_max` connections of non-local clients (zmtp.h defines which one is closed); 0 means no limit.
-    `curve` is a secret key of 32 bytes; with it, non-local clients need a key that was passed to `Poller.allow`. `tls`
-    does not apply to the first `plain_listeners` of `fds`. With `pongs_while_busy`, clients' heartbeats survive a
-    long computation between two waits. `round_trip_ms` extends the time limits of a connection for a slow link."""
+    """The options of a listening socket like ZeroMQ's ROUTER (native/src/zmtp/zmtp.h). A limit of 0 means none.
+
+    fds: the listening sockets, of which the poller takes ownership.
+    message_max: the limit on a received message, in bytes.
+    queue_max: the limit on the messages that are queued for one client.
+    connections_max: the limit on non-local connections. One more closes the one that has been silent for longest.
+    curve: a secret key of 32 bytes. With it, non-local clients need a key that was passed to `Poller.allow`.
+    plain_listeners: how many of `fds`, from the first on, do not use `tls`.
+    pongs_while_busy: keep responding to clients' heartbeats during a long computation between two waits.
+    round_trip_ms: extends the time limits of a connection for a slow link.
+    """
 
     fds: Sequence[int]
     message_max: int = 0
@@ -192,7 +197,7 @@ class Poller:
             raise MemoryError
 
     def rekey(self, source: int, secrets: Collection[bytes]) -> None:
-        """Replace the secret key of a Router with CURVE by one or two. Open connections stay."""
+        """Set a Router's CURVE secret keys: one, or two during a rotation. Open connections stay."""
         if lib.poller_rekey(self._poller, source, b"".join(secrets), len(secrets)):
             raise ValueError(f"a socket has one or two CURVE keys, not {len(secrets)}")
 
@@ -206,8 +211,10 @@ class Poller:
             raise MemoryError
 
     def advise(self, source: int, text: bytes, *, counted: bool) -> None:
-        """Set the error text with which a Router with CURVE fails the first request of a client without CURVE. The
-        client's messages are still never reported. With `counted`, such a client counts in `refusals`."""
+        """Set the error text that a Router with CURVE sends in response to the first request of a client without CURVE.
+
+        `take` never returns such a client's messages. With `counted`, the client counts in `refusals`.
+        """
         if lib.poller_advise(self._poller, source, text, counted):
             raise MemoryError
 
@@ -239,8 +246,11 @@ class Poller:
         return None if found == ffi.NULL else ffi.string(found).decode()
 
     def enable_chunks(self, source: int, name: bytes) -> None:
-        """Make `send` split one-part messages of more than CHUNK_BYTES for this connection of a Router into chunk
-        records, without copying them first. No effect if the connection is local or gone."""
+        """Make `send` split one-part messages of more than CHUNK_BYTES into chunks, on this connection of a Router.
+
+        The client reassembles these chunks. The message is not copied first. No effect if the connection is local or
+        gone.
+        """
         lib.poller_enable_chunks(self._poller, source, name, len(name))
 
     def queued_bytes(self, source: int, name: bytes) -> int:
@@ -257,16 +267,23 @@ class Poller:
         lib.poller_pause(self._poller, source, name, len(name), paused)
 
     def detach(self, source: int, name: bytes) -> tuple[int, bytes] | None:
-        """Take a connection out of a Router, after its first message. Returns its descriptor, which the caller must
-        close, and its state, which is secret. None if it cannot be detached (see zmtp_detach)."""
+        """Take a connection out of a Router without ending it, so that another Router can `attach` it.
+
+        Returns its descriptor, which the caller must close, and its state, which contains the CURVE session key. Call
+        it after taking the connection's first message. Returns None if the connection is gone, is local, has TLS or has
+        further messages (see zmtp_detach).
+        """
         state = ffi.new("unsigned char[]", STATE_BYTES)
         size = ffi.new("size_t *")
         fd: int = lib.poller_detach(self._poller, source, name, len(name), state, size)
         return None if fd < 0 else (fd, ffi.buffer(state, size[0])[:])
 
     def attach(self, source: int, fd: int, state: bytes) -> bytes:
-        """Give a Router a detached connection, and the ownership of `fd`. Returns its new name; b"" if it was closed
-        instead (see zmtp_attach)."""
+        """Add a connection that `detach` has returned to a Router, which takes ownership of `fd`.
+
+        Returns the connection's new name, or b"" if the Router has closed it instead, for example because its key is
+        not allowed here (see zmtp_attach).
+        """
         name = ffi.new("unsigned char[]", lib.ZMTP_NAME_BYTES)
         return b"" if lib.poller_attach(self._poller, source, fd, state, len(state), name) else ffi.buffer(name)[:]
 
@@ -281,8 +298,11 @@ class Poller:
         return bool(found)
 
     def silence_ms(self, source: int, name: bytes = b"") -> int | None:
-        """For how long nothing has arrived on a Dealer's connection, or on this connection of a Router. It is 0 on a
-        connection without a limit on silence, and None if there is no such connection."""
+        """For how long nothing has arrived on a Dealer's connection, or on the connection `name` of a Router.
+
+        It is 0 on a connection whose silence is not monitored (see Dealer.silence_ms_max), and None if there is no such
+        connection.
+        """
         silence: int = lib.poller_silence_ms(self._poller, source, name, len(name))
         return None if silence < 0 else silence
 

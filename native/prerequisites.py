@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 
 class Prerequisite(NamedTuple):
-    """A file, and the packages that contain it."""
+    """A compiler or a header that the build needs, and the Debian and Fedora packages that provide it."""
 
     name: str
     debian: str
@@ -28,7 +28,7 @@ class Prerequisite(NamedTuple):
 
 
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
-"""The versions that run a node: rocksdict has no package for later ones. ops/python.sh reads this line."""
+"""The Python versions that can run a node: rocksdict has no package for later ones. ops/python.sh reads this line."""
 _VERSION = f"{sys.version_info[0]}.{sys.version_info[1]}"
 _PYTHON = f"python{_VERSION}"
 COMPILER = Prerequisite("a C compiler", "gcc", "gcc")
@@ -46,8 +46,11 @@ The client alone (`import kvorum` and kvorumctl) needs no compiler, and runs on 
 
 
 def interpreter() -> str:
-    """The kind and version of this Python, such as "Python 3.14". Builds without CPython's stable ABI, which the C
-    parts use, have other names."""
+    """The kind and version of this Python, such as "Python 3.14".
+
+    Other implementations and free-threaded builds get another name, so that they are refused: they lack CPython's
+    stable ABI, which the C parts use.
+    """
     if sys.implementation.name != "cpython":
         return f"{sys.implementation.name} {_VERSION}"
     if sysconfig.get_config_var("Py_GIL_DISABLED"):

@@ -1,4 +1,9 @@
-"""Forwards plain calls between the edge and the apply process, without Python (native/src/edge/relay.h)."""
+"""Forwards plain calls between the edge and the apply process, without Python (native/src/edge/relay.h).
+
+The *edge* is the gateway's gRPC server in C. A *plain call* is one that it can pass on unchanged, because it has no
+metadata such as a token. While few calls are in flight, this saves each of them the turns of the gateway's loop in
+Python.
+"""
 
 from __future__ import annotations
 
@@ -37,8 +42,10 @@ class Relay:
         return ready
 
     def pending_frames(self, source: int) -> list[bytes]:
-        """The frames that the last `wait` read from this socket for Python. Handle them before reading the socket
-        again."""
+        """Take the frames that the last `wait` has read from the socket `source`, but has left for Python to handle.
+
+        Handle them before reading the socket again.
+        """
         relay = self._relay
         if not relay.part_count or relay.part_source != source:
             return []

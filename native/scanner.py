@@ -1,5 +1,9 @@
-"""Finds the plain puts of a batch in one C call. native/src/fast_path/scanner.h defines those requests and the layout
-of the result, an array of integers ("the numbers"). native.offsets names its fields."""
+"""Finds the plain puts of a batch in one C call.
+
+A *batch* is a sequence of encoded requests, its *records*. A *plain put* has a key and a value, and no lease or option.
+The result is an array of integers ("the numbers") with the kind and the offsets of each record.
+native/src/fast_path/scanner.h defines its layout, and native.offsets names its fields.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +62,9 @@ class Scanner:
         return self._numbers
 
     def status(self, batch: bytes) -> int | None:
-        """The status that all records of the last batch share, or None if there is no common one."""
+        """The value of the header field `status`, if all records of `batch` have the same one; otherwise None.
+
+        `batch` must be the one that was loaded last.
+        """
         found: int = lib.scan_status(batch, self.out, self.count)
         return None if found < 0 else found

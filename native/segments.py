@@ -91,10 +91,11 @@ class Header(NamedTuple):
 
 
 class Run(NamedTuple):
-    """Consecutive log entries of one term. They replace all earlier entries from `first` on.
+    """Consecutive log entries of one term, with their offsets in the segment.
 
-    `prev_term` is the term of the entry before `first`. A run without offsets only cuts the log. If `after_snapshot`, a
-    snapshot has replaced the entries before `first`.
+    They replace all entries from index `first` on that were written earlier. `prev_term` is the term of the entry
+    before `first`. A run without offsets only truncates the log. If `after_snapshot`, a snapshot has replaced the
+    entries before `first`.
     """
 
     first: int
@@ -105,7 +106,15 @@ class Run(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """A valid segment: its header, and the state after its records."""
+    """A valid segment: its header, its entries as `runs`, its number of `records`, and the log's state after them.
+
+    end: the offset at which the valid records end.
+    hard: the hard state, as (term, vote, commit).
+    oldest: the sequence number of the oldest segment that the log still needs.
+    base: the offset up to which the file had been synced when its newest record was written.
+    chain: the checksum over the checksums of all records.
+    dirty: the offset at which the records of a torn write after `end` end; 0 if there are none.
+    """
 
     path: Path
     header: Header
@@ -121,7 +130,10 @@ class Segment(NamedTuple):
 
 
 class Listing(NamedTuple):
-    """The names in a log's directory: sequences of segments and numbers of spares, ascending."""
+    """The files in a WAL directory: the sequence numbers of the segments and the numbers of the spares, ascending.
+
+    A spare is a preallocated file that will become a segment.
+    """
 
     segments: list[int]
     spares: list[int]
@@ -181,7 +193,10 @@ def locked(directory: Path) -> bool:
 
 
 def other_format(directory: Path) -> int | None:
-    """The format of the newest segment with an intact header, unless it is this version's. Raises OSError."""
+    """The format version of the WAL in `directory`, if it is not the one that this release writes; else None.
+
+    The newest segment with an intact header decides. Raises OSError.
+    """
     for sequence in reversed(listing(directory).segments if is_dir(directory) else []):
         header = _Reader().header(directory / segment_name(sequence), sequence, None)
         if isinstance(header, Header | OtherFormat):
@@ -345,7 +360,10 @@ def _segment(path: Path, header: Header, scan: Any) -> Segment:
 
 
 def verify(directory: Path) -> Iterator[Finding]:
-    """Check a log offline, without changes: a finding for each needed file, and notes. Raises OSError."""
+    """Check a log offline, without changes: yield a finding for each segment and spare. Raises OSError.
+
+    Further findings note a torn write, and a log that is in use.
+    """
     if locked(directory):
         yield Finding(
             str(directory), 0, True, "in use: findings about the last segment may be due to a write in progress"

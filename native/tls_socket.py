@@ -24,7 +24,10 @@ def survey() -> list[tls_survey.State]:
 
 
 def own_refusal(config: Mapping[str, str | int], *, as_server: bool) -> str:
-    """Why another process with this tls_config would refuse its certificate; "" if it would not."""
+    """Why a peer with the same TLS settings `config` would refuse the certificate in them; "" if it would accept it.
+
+    With `as_server` the certificate is checked as a server's, and otherwise as a client's.
+    """
     fields = tls_survey.fields(ffi, config)
     with _LOCK:
         reason = lib.tls_own_refusal(ffi.new("struct tls_config *", fields), as_server)
@@ -37,7 +40,10 @@ def _free(server: Any) -> None:
 
 
 class TlsServer:
-    """The TLS files of a port, for any number of threads. `config` has fields of tls_config; "" stands for NULL."""
+    """The certificate, key and CAs of one port, which `wrap` applies to accepted connections. Thread-safe.
+
+    `config` has fields of the C struct tls_config; "" stands for NULL.
+    """
 
     def __init__(self, config: Mapping[str, str | int]) -> None:
         fields = tls_survey.fields(ffi, config)
@@ -73,7 +79,10 @@ class TlsSocket(socket.socket):
         self._established = True
 
     def check_origin(self, address: str) -> None:
-        """Refuse a client whose certificate names only other hosts than `address`. This can wait for DNS."""
+        """Raise ConnectionAbortedError if the client's certificate names only hosts other than `address`.
+
+        This can wait for DNS.
+        """
         result = lib.tls_socket_origin(self._tls, address.encode())
         is_good = result == lib.TLS_ORIGIN_GOOD
         if result >= 0:
@@ -115,6 +124,10 @@ class TlsSocket(socket.socket):
         return time.monotonic() + timeout
 
     def _run(self, operation: int, buffer: Any, size: int, deadline: float) -> int:
+        """Perform one TLS handshake, read or write, and wait for the socket until `deadline` whenever OpenSSL needs to.
+
+        Returns the number of bytes that a read or a write has transferred.
+        """
         reason = ffi.new("const char **")
         while True:
             if self._established:

@@ -13,8 +13,14 @@ Period = tuple[int, int]
 
 
 class State(NamedTuple):
-    """One set of TLS files as it is loaded: the fields of tls_state, with the paths of its config.
-    "" and None stand for none."""
+    """One set of TLS files as it is loaded. "" and None stand for none. A Period is a validity period in Unix seconds.
+
+    certificate, key, ca, crl: the paths of the files.
+    chain: the period of the first to expire of the certificate and its signers in the same file.
+    anchor: the period of the trusted CA that this chain leads to.
+    trusted: the period of the first to expire of the trusted CAs that have not expired yet.
+    unusable, error: the file that cannot be loaded now, and the reason.
+    """
 
     certificate: str
     key: str
@@ -46,7 +52,10 @@ def survey(ffi: Any, lib: Any) -> list[State]:
 
 
 def spare(ffi: Any, lib: Any, config: Mapping[str, str | int]) -> object:
-    """Make surveys include TLS files that no socket uses, for as long as the caller keeps the result."""
+    """Load TLS files that no socket uses, so that `survey` describes them too.
+
+    They stay loaded for as long as the caller keeps the returned handle.
+    """
     kept = fields(ffi, config)
     files = lib.tls_spare_new(ffi.new("struct tls_config *", kept))
     if files == ffi.NULL:
@@ -55,7 +64,10 @@ def spare(ffi: Any, lib: Any, config: Mapping[str, str | int]) -> object:
 
 
 def fields(ffi: Any, config: Mapping[str, str | int]) -> dict[str, Any]:
-    """The cffi initializer of a struct tls_config, in which "" stands for NULL. It owns the memory of the texts."""
+    """Convert `config` to the cffi initializer of a struct tls_config, in which "" becomes NULL.
+
+    The result owns the memory of the strings, so keep it for as long as the struct is used.
+    """
     return {
         name: ffi.new("char[]", os.fsencode(value)) if isinstance(value, str) else value
         for name, value in config.items()

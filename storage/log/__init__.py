@@ -1,6 +1,8 @@
 """The Raft log on disk: the WAL, and the formats of its entries.
 
-docs/internals/formats.md has the layout of the WAL, and the terms used here.
+docs/internals/formats.md has the layout of the WAL. It consists of *segment* files, and a *spare* is a preallocated
+file that will become one. A record's *base* is the offset up to which its segment was synced when it was written. So a
+valid record is a *witness* that unreadable bytes before its base are damage, and not the effect of a crash.
 
 Writing:
 

@@ -89,9 +89,11 @@ def is_configuration(data: bytes) -> bool:
 
 
 def is_valid(configuration: Configuration) -> bool:
-    """Whether the configuration is consistent: it has voters, no member is both a voter and a learner, and only
-    outgoing voters are in learners_next. Ids must be nonzero and ascending,
-    and only a joint configuration has auto_leave."""
+    """Whether the configuration is consistent.
+
+    It must have voters, no member may be both a voter and a learner, and only outgoing voters may be in
+    `learners_next`. Ids must be nonzero and ascending, and only a joint configuration may have `auto_leave`.
+    """
     voters, outgoing, learners, learners_next, auto_leave = configuration
     for ids in (voters, outgoing, learners, learners_next):
         if 0 in ids or any(a >= b for a, b in pairwise(ids)):

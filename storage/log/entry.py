@@ -53,8 +53,11 @@ class Entry:
 
 
 RESTORED = (1, 1)
-"""(index, term) of the entry that represents a restored snapshot. The log of a restored member begins after it and does
-not contain it. So a member that was not restored cannot mistake that log for a complete one."""
+"""The (index, term) of the entry that stands for a restored snapshot.
+
+The log of a restored member begins after this entry and does not contain it. So a member that was not restored cannot
+mistake that log for the whole history, and catch up from it without the snapshot's data.
+"""
 
 
 class HardState(NamedTuple):
@@ -79,9 +82,10 @@ def pack(entries: Sequence[Entry]) -> tuple[bytes, bytes]:
 
 
 def unpack(heads: bytes, at: int, data: bytes) -> list[Entry]:
-    """The entries whose heads are in `heads` from `at` on. Terms, indexes and kinds are not checked.
+    """Decode the entries that `pack` has encoded. Their heads begin at offset `at` of `heads`.
 
-    Raises MalformedEntries if a head is incomplete, or if `data` doesn't have the length that the heads specify.
+    Terms, indexes and kinds are not checked. Raises MalformedEntries if a head is incomplete, or if `data` doesn't have
+    the length that the heads specify.
     """
     entries = []
     begin = 0

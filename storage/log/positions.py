@@ -56,7 +56,10 @@ class Positions:
         return self._run_term[run] if run >= 0 else self.prev[1]
 
     def cut(self, index: int, term: int) -> None:
-        """Drop the entries above `index`, whose term is `term`. If `index` is before prev, it becomes prev."""
+        """Drop the entries above `index`. `term` is the term of entry `index`.
+
+        If that entry is older than all retained ones, the log becomes empty and begins after it.
+        """
         while self.extents and self.extents[-1].first > index:
             self.extents.pop()
         if self.extents and self.extents[-1].last > index:
@@ -78,8 +81,10 @@ class Positions:
         self._grown(index, index, term)
 
     def add_many(self, first: int, term: int, sequence: int, offsets: array[int], end: int) -> None:
-        """Add consecutive entries of one term and segment, from index `first` on: one for each of `offsets`. `end` is
-        at or after the end of the last entry."""
+        """Add consecutive entries of one term, from index `first` on, which are at `offsets` in the segment `sequence`.
+
+        `end` is an offset at or after the end of the last entry.
+        """
         extent = self._extent(first, sequence)
         extent.offsets.extend(offsets)
         extent.end = end
@@ -92,7 +97,7 @@ class Positions:
         return self.extents[-1]
 
     def _grown(self, first: int, last: int, term: int) -> None:
-        """Record that entries `first` to `last` of `term` were appended."""
+        """Update the last index and the runs of terms, after entries `first` to `last` of `term` were appended."""
         if not self._run_term or self._run_term[-1] != term:
             self._run_first.append(first)
             self._run_term.append(term)
@@ -102,8 +107,7 @@ class Positions:
         return self.extents[bisect_right(self.extents, index, key=lambda extent: extent.first) - 1]
 
     def needed_from(self, index: int) -> int | None:
-        """The sequence number of the oldest segment that holds an entry above `index`,
-        or None if there is no such entry."""
+        """The sequence number of the oldest segment that holds an entry above `index`; None if there is none."""
         return next((extent.sequence for extent in self.extents if extent.last > index), None)
 
     def last_before(self, sequence: int) -> int:

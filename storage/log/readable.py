@@ -16,23 +16,24 @@ from storage.log.entry import Entry
 
 @dataclass
 class Stretch:
-    """A run of consecutive readable entries after index `prev`. The entries up to `commit` are
-    known to be committed."""
+    """Consecutive readable entries after index `prev`. Those up to index `commit` are known to be committed."""
 
     prev: int
     terms: list[int]
     """The term of entry `prev`, followed by the term of each entry in the stretch."""
     commit: int = 0
     records: list[int] = field(default_factory=list)
-    """For each entry, the number of its record in the WAL."""
+    """For each entry, the position of its record among all records that `segments.dump` yields."""
 
     @property
     def last(self) -> int:
         return self.prev + len(self.records)
 
     def continues(self, index: int, term: int) -> bool:
-        """Whether the stretch has entry (index, term) or begins right after it, so that the successors of that entry
-        can extend it."""
+        """Whether the stretch contains the entry (index, term), or begins right after it.
+
+        If so, the stretch's later entries can be applied to a store whose last applied entry is that one.
+        """
         return self.prev <= index <= self.last and self.terms[index - self.prev] == term
 
 
@@ -56,6 +57,11 @@ class ReadableLog:
             self.has_end = is_intact and newest.stat().st_size == capacities.get(str(newest))
 
     def _add(self, number: int, record: segments.Dumped) -> None:
+        """Update the stretches with the WAL's record at position `number`.
+
+        An entry extends the last stretch. A header, a cut or a snapshot names the entry after which the log goes on:
+        the last stretch is truncated there if it has that entry, and otherwise a new stretch begins.
+        """
         fields = record.fields
         stretches = self.stretches
         if record.type == "entry":

@@ -81,9 +81,9 @@ def node_segment_bytes() -> int:
 class Recovered(NamedTuple):
     """The state recovered when the WAL was opened.
 
-    `prev` is (index, term) of the entry before the first retained one, (0, 0) in a new log. `terms` are the runs (first
-    index, term) of the retained entries, ascending in both. Without retained entries, `terms` is empty and `last_index`
-    is prev's index.
+    `prev` is (index, term) of the entry before the first retained one, (0, 0) in a new log. `terms` has (first index,
+    term) for each term among the retained entries, ascending. Without retained entries, `terms` is empty and
+    `last_index` is prev's index.
     """
 
     hard_state: HardState
@@ -112,10 +112,11 @@ class WalStats(NamedTuple):
 
 
 class WriteAheadLog:
-    """A WAL for one thread of one process. Create it with `open`. Offsets, positions and sequences never decrease.
+    """An open WAL, for one thread of one process. Create it with `open`.
 
-    A position is the number of calls that have appended something. `fileno()` is for a poller: it is readable when
-    `durable()` has advanced or the WAL has failed.
+    `append` and `restore` return a *position*, which counts the calls that have appended something. A call's data is on
+    disk once `durable()` has reached its position. Positions and the sequence numbers of segments never decrease.
+    `fileno()` is for a poller: it is readable when `durable()` has advanced or the WAL has failed.
     """
 
     def __init__(
@@ -201,6 +202,11 @@ class WriteAheadLog:
         prev: tuple[int, int],
         log_id: int | None,
     ) -> tuple[WriteAheadLog, Recovered]:
+        """Do the work of `open`, once the directory is locked by the descriptor `lock`.
+
+        It reads and indexes the segments, starts the C writer where the newest one ends or on a new log, and removes
+        the segments that were released before a crash.
+        """
         names = segments.listing(directory)
         last, positions = _load(directory, (cluster_id, member_id), prev)
         spares = _usable_spares(directory, names.spares, segment_bytes)
@@ -412,18 +418,18 @@ class WriteAheadLog:
         return position
 
     def excess(self, bytes_max: int) -> int:
-        """The index to release so that the segments use at most `bytes_max`; 0 if they already do.
+        """The index up to which to release entries so that the segments fit into `bytes_max`; 0 if they already do.
 
-        The newest segment always stays."""
+        The newest segment always stays.
+        """
         keep = max(1, bytes_max // self._segment_bytes)
         return self._positions.last_before(lib.wal_newest(self._open_writer()) + 1 - keep)
 
     def release(self, index: int) -> None:
-        """Release the entries up to `index`: segments that hold no others become spares or are removed.
+        """Release the entries up to `index`: segments that hold no later entry are recycled as spares, or removed.
 
         That happens in the background, for whole segments, and never for the newest one, so entries at or below `index`
-        may stay readable. The caller must have made the effect of these entries
-        durable elsewhere. Raises WalFailed.
+        may stay readable. The caller must have made the effect of these entries durable elsewhere. Raises WalFailed.
         """
         writer = self._open_writer()
         positions = self._positions
@@ -535,8 +541,11 @@ class WriteAheadLog:
 
 
 def _load(directory: Path, ids: tuple[int, int], prev: tuple[int, int]) -> tuple[segments.Segment | None, Positions]:
-    """Read all segments, and return the newest one and the index of the entries. Without segments, the log begins after
-    `prev`. Raises Damaged at the first fault."""
+    """Read all segments, and return the newest one and the index of the entries' positions.
+
+    Without segments, the newest is None, and the log begins after the entry `prev`. `ids` are the cluster id and the
+    member id that the segments must have. Raises Damaged at the first fault.
+    """
     last: segments.Segment | None = None
     positions = Positions(prev)
     for segment in segments.walk(directory, ids):
@@ -582,8 +591,7 @@ def _acquire_lock(fd: int, directory: Path) -> None:
 
 
 def _usable_spares(directory: Path, numbers: list[int], segment_bytes: int) -> list[int]:
-    """Return the numbers of the spare files that have the right size and all blocks allocated,
-    and remove the other spares."""
+    """The numbers of the spare files that have the right size and all blocks allocated. It removes the others."""
     usable: list[int] = []
     for number in numbers:
         path = directory / segments.spare_name(number)

@@ -30,8 +30,7 @@ def segments(wal_dir: Path) -> list[Path]:
 
 
 def claimed_wal_format(wal_dir: Path) -> int | None:
-    """The format in the newest segment's header, whose checksum is not verified.
-    None if there is no readable header."""
+    """The format version in the newest segment's header, whose checksum is not verified; None if it is unreadable."""
     head = _newest_header(wal_dir, _FORMAT.stop)
     return int.from_bytes(head[_FORMAT], "little") if head else None
 

@@ -54,9 +54,9 @@ APPEND_ENTRIES = 10_000
 """The most entries in one append to the new WAL."""
 
 _COPY = "migrated"
-"""The name of the subdirectory with the new files, until the old files are deleted."""
+"""The subdirectory of the store or the WAL directory in which its migrated files are built, beside the old files."""
 _INSTALLING = "installing"
-"""The name of the subdirectory with the new files, once the old files are deleted."""
+"""The name that the subdirectory with the migrated files gets once the old files are deleted."""
 
 _OPEN_RETRIES = 5
 """How often the opening of a store is retried. A running member can delete a file of its store while another process
@@ -89,8 +89,7 @@ class Member(NamedTuple):
 
 
 class Outdated(NamedTuple):
-    """The formats from which the WAL and the store must be migrated. None means that the part is current,
-    or has no content."""
+    """The old formats from which the WAL and the store must be migrated. None: the part is current or empty."""
 
     wal: int | None
     store: int | None
@@ -108,10 +107,12 @@ class Inspection(NamedTuple):
 def migrate(
     member: Member, begun: Callable[[Outdated], None], progress: Progress, segment_bytes: int = SEGMENT_BYTES
 ) -> bool:
-    """Migrate what is outdated, or finish an interrupted migration. Returns False if there was nothing to do.
+    """Migrate the outdated parts of a member's data, or finish an interrupted migration.
+
+    Returns False if there was nothing to do. `begun` is called with the outdated formats before a new migration begins.
 
     Raises CannotMigrate, OldLogDamaged, StoreDamaged, BlockingIOError if the data is in use, OSError, and whatever
-    `progress` raises. The old release can still use the directory then, unless detection.is_interrupted.
+    `progress` raises. The old release can still use the directory then, unless `detection.is_interrupted` is true.
     """
     with _locked(member):
         if not detection.is_interrupted(member.data_dir):
@@ -137,7 +138,7 @@ def migrate(
 
 @contextmanager
 def _locked(member: Member) -> Iterator[None]:
-    """Take the locks that the WAL and RocksDB take in every release."""
+    """Hold the locks that the WAL and RocksDB take in every release, so that no node can open either meanwhile."""
     with ExitStack() as stack:
         for path, mode, lock in (
             (member.wal_dir, os.O_RDONLY, fcntl.flock),
@@ -178,8 +179,7 @@ def inspect(member: Member, *, read_only: bool = False) -> Inspection:
 
 
 def _store_format(store: Path) -> int | None:
-    """The format in the store's state row. None if nothing has been flushed;
-    an empty store is the same in all formats."""
+    """The format version that the store records. None if nothing has been flushed: an empty store fits all formats."""
     if not detection.has_store(store):
         return None
     with closing(RocksEngine.view(store, tries=1)) as view:
@@ -188,6 +188,7 @@ def _store_format(store: Path) -> int | None:
 
 
 def _peek_store_format(store: Path) -> int | None:
+    """Read the store's format without writing to its directory. Its member may be running, so errors are retried."""
     if not detection.has_store(store):
         return None
     for _ in range(_OPEN_RETRIES):
@@ -308,7 +309,11 @@ def _run_steps(store: Path, source: int, progress: Callable[[float], None]) -> N
 
 
 def _install(directory: Path, files: Callable[[Path], list[Path]]) -> None:
-    """Replace the `files` of the directory by those of its copy, if it has one."""
+    """Replace the old files in `directory` by those in its subdirectory of migrated files, if it has one.
+
+    `files` lists the files in a directory that belong to the WAL or the store. After a crash, a second call continues
+    the work.
+    """
     copy = directory / _COPY
     installing = directory / _INSTALLING
     if exists(copy):

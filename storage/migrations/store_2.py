@@ -9,6 +9,9 @@
 
 All other rows stay as they are. Each `h` row has one `r` row, so one scan of `r` yields all new rows.
 
+An `r` row holds a change, and an `h` row indexes it by key (storage/row_keys.py). A *sweep* deletes the history that a
+compaction has made obsolete.
+
 An unfinished sweep begins again at the last finished one. Format 2 deletes the changes of a key oldest first, too, so
 the rest is a valid history, and the result of a sweep depends on the compaction point alone. Pure.
 """
@@ -23,7 +26,7 @@ from storage import protobuf, row_keys
 from storage.engine.base import Batch, Engine
 
 STEP_BYTES = 1 << 20
-"""The bytes of rows that are read for one batch."""
+"""How many bytes of old rows are read before the batch of new rows is written, and progress is reported."""
 
 _STATE_2 = struct.Struct("<BQQQq")
 _STATE_4 = struct.Struct("<BQQQqQ")
@@ -47,7 +50,11 @@ def migrate(engine: Engine, progress: Callable[[float], None]) -> None:
 
 
 def _rewrite_history(engine: Engine, swept: int, reached: Callable[[int], None]) -> int:
-    """Write the `h` rows, and the `c` rows from revision `swept` on. Returns the size of all changes."""
+    """Write the new `h` rows, and the `c` rows from revision `swept` on. Returns the size of all
+    changes.
+
+    `swept` is the revision of the last finished sweep. `reached` is called with the current revision after each batch.
+    """
     batch = Batch()
     size = 0
     read = 0

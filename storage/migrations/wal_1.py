@@ -69,7 +69,10 @@ class _Record(NamedTuple):
 
 
 class _Segment(NamedTuple):
-    """The state after the records of a segment. `cuts` are (index, term), in the order in which they were written."""
+    """The log's state after the records of a segment.
+
+    `cuts` has one (index, term) for each truncation of the log, in the order of writing: the last entry that it kept.
+    """
 
     header: _Header
     end: int
@@ -116,7 +119,7 @@ def _entries(kept: list[_Segment], cuts: list[tuple[int, int]], last_index: int)
 
 
 def _marked(data: bytes) -> bytes:
-    """The data of an entry, with ONE_BY_ONE inserted before its batch."""
+    """The data of an entry, with the mark inserted before its requests that makes deletions be stored key by key."""
     if len(data) < proposal_format.PROPOSAL_HEAD:  # a leader's first entry
         return data
     return b"".join(
@@ -201,7 +204,10 @@ class _Content:
             at = record.end
 
     def find_later_record(self, end: int) -> int:
-        """The offset of a record that was written after the bytes at `end` had been synced; 0 if there is none."""
+        """The offset of a valid record that was written after the bytes at `end` had been synced; 0 if there is none.
+
+        Such a record proves that unreadable bytes at `end` are damage, and not a write that a crash has torn.
+        """
         for candidate in _ANY_TYPE.finditer(self._bytes[end + _TYPE_AT :: _ALIGNMENT]):
             at = end + _ALIGNMENT * candidate.start()
             record = self._read(at)

@@ -39,12 +39,15 @@ _STEP_ROWS = 100
 @dataclass
 class Salvaged:
     store: Path
-    """The directory of the new store. Only its `r` rows and the state other than keys are final, which is what an
-    export reads."""
+    """The directory of the new store, which is only fit to be exported.
+
+    The lost keys are removed from its table of changes (the `r` rows), which an export reads, but not from its other
+    tables of keys.
+    """
     losses: Losses
     keys: int
     index: int
-    """The index of the last log entry that the new store and the losses account for."""
+    """The index of the last log entry whose effects are either in the new store or recorded in `losses`."""
 
 
 class Salvage:
@@ -66,8 +69,10 @@ class Salvage:
         """Descriptions of the damage that was found."""
 
     def run(self) -> Salvaged:
-        """Try the bases in turn, and return the first result without losses, or else the best one. Raises StoreDamaged
-        if no store can be opened and the WAL does not begin with the first entry."""
+        """Salvage from each base in turn, and return the first result without losses, or else the best one.
+
+        Raises StoreDamaged if no store can be opened and the WAL does not begin with the first entry.
+        """
         results = []
         for result in self._attempts():
             results.append(result)
@@ -106,8 +111,11 @@ class Salvage:
         )
 
     def _attempt(self, source: DamagedStore | None, note: damage.Note | None) -> Salvaged:
-        """Copy what is readable in `source` into a new store, and replay the WAL on top of it. A `source` of None
-        stands for the empty store."""
+        """Copy what is readable in `source` into a new store, replay the WAL on it, compact, and drop lost keys.
+
+        A `source` of None stands for the empty store. `note` has the index that `source` is known to have flushed, from
+        which the replay begins if the store's own applied index is unreadable.
+        """
         path = Path(tempfile.mkdtemp(dir=self._scratch))
         losses = Losses()
         with closing(RocksEngine(path)) as engine:
@@ -118,7 +126,7 @@ class Salvage:
             if source is None or latest.state_of(source):
                 index = keyspace.state.applied
                 stretch = self._continuing(keyspace.state)
-            else:  # the replay is blind, so it may begin too early
+            else:  # the applied index is lost, so entries only mark their keys as lost, and an early start is safe
                 index = note.flushed if note else 0
                 stretch = next(
                     (candidate for candidate in reversed(self._log.stretches) if candidate.prev <= index), None
@@ -139,7 +147,7 @@ class Salvage:
 
 
 def _compact(engine: Engine, state: store_state.State) -> None:
-    """Store `state` as compacted at its own revision, and sweep, which leaves one `r` row for each key."""
+    """Write `state` as compacted at its own revision, and delete the history, which leaves one change per key."""
     batch = Batch()
     batch.put(row_keys.STATE, store_state.pack_state(replace(state, compacted=state.revision)))
     engine.write(batch)
@@ -149,8 +157,10 @@ def _compact(engine: Engine, state: store_state.State) -> None:
 
 
 def _remove_lost_keys(engine: Engine, losses: Losses) -> int:
-    """Delete the `r` rows of the unknown and valueless keys, and return how many keys are left. Keys that no longer
-    exist are dropped from `losses.valueless` and `losses.inexact`."""
+    """Delete the changes (`r` rows) of the keys whose existence or value is lost, and return how many keys are left.
+
+    Keys that no longer exist are dropped from `losses.valueless` and `losses.inexact`.
+    """
     count = 0
     valueless = set()
     inexact = KeySet()

@@ -9,6 +9,9 @@ Whether it has advanced the revision is unknown too, so later comparisons with l
 
 If users, leases, sessions or the record of applied proposals are incomplete, any request may have been rejected or
 skipped. From then on the replay is *blind*: nothing is applied, and all requests are undecided.
+
+A key is *unknown* if not even its existence is known (storage/salvage/losses.py). A request is *undecided* if its
+outcome depends on lost data.
 """
 
 from __future__ import annotations
@@ -43,7 +46,11 @@ class EntryReplay:
         """The most by which the original store's revision can exceed the salvaged keyspace's."""
 
     def apply(self, entry: Entry) -> None:
-        """Apply one log entry, and update the losses. Call this for each entry in order."""
+        """Apply one log entry, and update the losses. Call this for each entry in order.
+
+        Keys that an undecided request can write become unknown, and other puts make their keys known again. If the
+        replay is blind, the entry is not applied, and all that it can change is recorded as lost.
+        """
         keyspace = self._keyspace
         losses = self._losses
         requests = [] if entry.kind == EntryKind.CONFIG else list(_requests(entry.data))
@@ -70,7 +77,11 @@ class EntryReplay:
             losses.unknown.add(keys)
 
     def _spread_losses(self, index: int, request: object, undecided: list[Range]) -> None:
-        """Record how a request spreads the losses, and append the key ranges that it makes unknown to `undecided`."""
+        """Record what becomes uncertain because `request`, of entry `index`, depends on lost data.
+
+        That can be the keys that it writes, the revision, or the leases. The ranges of those keys are also appended to
+        `undecided`.
+        """
         losses = self._losses
         if isinstance(request, Op):
             if any(map(self._depends_on_loss, _operations(request))):
@@ -83,7 +94,7 @@ class EntryReplay:
                 losses.tables.add(LEASES)  # the permission depends on all keys of the lease
 
     def _depends_on_loss(self, op: Op | Compare) -> bool:
-        """Whether lost data can decide a comparison, a value, or whether the request is rejected."""
+        """Whether lost data can affect `op`: a comparison's outcome, the value that a put writes, or a rejection."""
         losses = self._losses
         if isinstance(op, Compare):
             return self._is_undecided(op)
@@ -100,8 +111,7 @@ class EntryReplay:
         return False
 
     def _is_undecided(self, compare: Compare) -> bool:
-        """Whether the outcome of a comparison depends on a lost key, value or number,
-        or on a revision that is in doubt."""
+        """Whether a comparison's outcome depends on a lost key, value or version, or on an inexact revision."""
         losses = self._losses
         keys = _range(compare)
         target = compare.target
@@ -115,8 +125,10 @@ class EntryReplay:
         return is_revision and losses.exact_until is not None and compare.number > losses.exact_until
 
     def _was_put(self, kv: pb.KeyValue) -> None:
-        """Update the losses after a put: the key's value is known again, and so is its version if the put created it
-        for certain."""
+        """Update the losses after a put was applied: the key and its value are known again.
+
+        Its version and create revision become exact only if the key is known not to have existed before.
+        """
         losses = self._losses
         losses.valueless.discard(kv.key)
         if kv.key in losses.unknown:
@@ -126,7 +138,10 @@ class EntryReplay:
             losses.inexact.discard(only(kv.key))
 
     def _lose_writes(self, index: int, request: object) -> list[Range]:
-        """Mark the keys that a request of entry `index` can write as unknown, and return their ranges."""
+        """Mark the keys that `request` can write as unknown, and return their ranges.
+
+        If there are any, entry `index` is listed as undecided, and the later revisions become inexact.
+        """
         written = _written(request)
         for keys in written:
             self._losses.unknown.add(keys)
@@ -146,7 +161,11 @@ class EntryReplay:
             self._losses.exact_until = self._keyspace.revision
 
     def _skip(self, index: int, request: object) -> None:
-        """Record as lost everything that a request can have changed, instead of applying it."""
+        """Record as lost everything that a request can have changed, instead of applying it.
+
+        To be safe, a change of a user or a role deletes all users and roles, and a request to enable authentication
+        takes effect.
+        """
         losses = self._losses
         batch = Batch()
         self._lose_writes(index, request)
@@ -182,7 +201,7 @@ def _requests(data: bytes) -> Iterator[object]:
 
 
 def _operations(request: object) -> Iterator[Op | Compare]:
-    """The comparisons and operations of all branches."""
+    """Yield the comparisons and operations of a request, including both branches of a transaction and nested ones."""
     if isinstance(request, Txn):
         yield from request.compare
         for op in (*request.success, *request.failure):

@@ -6,6 +6,10 @@
 The `k` rows and the history each determine the latest state, so one damaged block of either loses no key. An older
 value never takes the place of a lost one. The history itself is not copied, since a read of it could not tell a lost
 change from none. A valueless key gets a value of zeros and its original size, so that replayed requests find it.
+
+The store keeps each key's latest state in a `k` row. Its history has each change in an `r` row, an index of them by key
+in `h` rows, and range tombstones in `s` rows (storage/row_keys.py). A *hole* is an unreadable range of rows. A
+*valueless* key exists but its value is lost, and of an *unknown* key not even its existence is known.
 """
 
 from __future__ import annotations
@@ -30,7 +34,10 @@ _NOT_COPIED = (row_keys.STATE, row_keys.SWEEP, b"mjournal")
 
 
 def state_of(source: DamagedStore) -> store_state.State | None:
-    """The applied state of a damaged store, or None if its row is unreadable. Raises UnknownFormat."""
+    """The applied index, revision and other metadata of a damaged store; None if they are unreadable.
+
+    Raises UnknownFormat.
+    """
     try:
         stored = source.get(row_keys.STATE)
     except StoreDamaged:
@@ -69,7 +76,7 @@ def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
 
 
 def _copy_rows(source: DamagedStore, target: Engine, start: bytes, end: bytes) -> bool:
-    """Copy the readable rows of [start, end), except those in _NOT_COPIED. Returns whether the range has no hole."""
+    """Copy the readable rows of [start, end), except those in _NOT_COPIED. Returns whether all rows were readable."""
     batch = Batch()
     is_complete = True
     for row in source.scan(start, end):
@@ -89,7 +96,11 @@ def _is_absent(source: DamagedStore, row: bytes) -> bool:
 
 
 class _Keys:
-    """Copies the latest version of each key from a damaged store, by the routes in the module's diagram."""
+    """Copies the latest version of each key from a damaged store.
+
+    It reads the `k` rows. Where those are unreadable it uses the history, and where that fails too, it looks up single
+    keys.
+    """
 
     def __init__(self, source: DamagedStore, target: Engine, losses: Losses) -> None:
         self._source = source
@@ -118,8 +129,10 @@ class _Keys:
         self.rows.attach_keys(self._granted)
 
     def _from_latest(self, key: bytes, stored: bytes) -> None:
-        """Copy a key from the value of its `k` row. If that refers to an unreadable `r` row, the key becomes valueless
-        or unknown."""
+        """Copy a key from `stored`, the value of its `k` row: its KeyValue, or a reference to the `r` row that has it.
+
+        If that `r` row is unreadable, the key becomes valueless, or unknown if its `h` row is unreadable too.
+        """
         if not references.is_reference(stored):
             self._add(stored)
         elif (kv := self._value(stored[: references.SIZE])) is not None:
@@ -141,8 +154,7 @@ class _Keys:
             return None
 
     def _from_history(self, keys: Range) -> Iterator[Range]:
-        """Copy the keys in a range from their newest changes in the history.
-        Yields the ranges where that is impossible."""
+        """Copy the keys in a range from their newest changes in the history. Yields the parts where that fails."""
         start, end = keys
         if not self._has_all_tombstones or not self._is_swept_in_order():
             yield keys
@@ -169,7 +181,11 @@ class _Keys:
             yield start, end
 
     def _is_swept_in_order(self) -> bool:
-        """Whether no key's newest change was swept before its older ones (storage.mvcc.compaction.uncovered)."""
+        """Whether the newest change that the history has of each key is really its latest.
+
+        An unfinished compaction of an earlier release can have deleted a key's newest change before its older ones
+        (storage.mvcc.compaction.uncovered).
+        """
         try:
             stored = self._source.get(row_keys.SWEEP)
             sweep = store_state.Sweep() if stored is None else store_state.unpack_sweep(stored)
@@ -178,8 +194,10 @@ class _Keys:
             return False
 
     def _from_lookups(self, gaps: list[Range]) -> None:
-        """Mark the ranges `gaps` as unknown, and then recover by a lookup each key in them that
-        an intact table names."""
+        """Mark the key ranges `gaps` as unknown, and then recover single keys in them.
+
+        The store's intact table files supply the names of keys, and each is looked up in the whole store.
+        """
         with closing(self._source.without_damaged_tables()) as names:
             for gap in gaps:
                 self._losses.unknown.add(gap)
@@ -197,8 +215,10 @@ class _Keys:
             self._from_latest(key, stored)
 
     def _add_valueless(self, change: bytes, head: bytes) -> None:
-        """Add a key whose value is unreadable, from its `h` row. Zeros of about the original size stand
-        in for the value."""
+        """Add a key whose value is unreadable, from the key `change` and the value `head` of its `h` row.
+
+        Zeros of about the original size stand in for the value.
+        """
         key = row_keys.history_user_key(change)
         main = row_keys.history_position(change)[0]
         lease = row_keys.lease_in_history(head)

@@ -39,6 +39,7 @@ class KeySet:
         self._set(keys, 0)
 
     def _set(self, keys: Range, inside: int) -> None:
+        """Put the range `keys` into the set if `inside` is 1, or take it out if it is 0."""
         start, end = rows_of_keys(keys)
         if start < end:
             low, high = bisect_left(self._bounds, start), bisect_right(self._bounds, end)
@@ -51,7 +52,7 @@ class KeySet:
 
 
 def rows_of_keys(keys: Range) -> tuple[bytes, bytes]:
-    """The bounds of the `k` rows for a range of user keys."""
+    """The bounds, in the storage engine, of the rows with the latest state (`k` rows) of a range of user keys."""
     return row_keys.LATEST + keys[0], row_keys.LATEST_END if keys[1] is None else row_keys.LATEST + keys[1]
 
 
@@ -75,11 +76,12 @@ class Losses:
     unconfirmed: KeySet = field(default_factory=KeySet)
     """The keys that the `uncommitted` entries can have written."""
     uncommitted: range = range(0)
-    """The indexes of the replayed entries that are not known to be committed,
-    so the cluster may have discarded them."""
+    """The indexes of the replayed entries that are not known to be committed. The cluster may have discarded them."""
     exact_until: int | None = None
-    """The last revision that is known to match the original store's, or None if all do. Later changes can have had
-    other revisions there."""
+    """The last revision that is known to match the original store's, or None if all do.
+
+    A later change may have had another revision number in the original store.
+    """
     tables: set[str] = field(default_factory=set)
     """The kinds of state other than keys that may be incomplete: AUTH, LEASES, and so on."""
     ends_early: bool = False

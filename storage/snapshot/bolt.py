@@ -48,8 +48,10 @@ _HEADER_BYTES: Final[int] = PAGE.size
 _ELEMENT_BYTES: Final[int] = LEAF_ELEMENT.size
 _PADDING_BYTES: Final = 512
 _PADDING_DIVISOR: Final = 16
-"""The limit on a leaf's padding, as a divisor of its size. A leaf can end if its padding is within this limit or within
-_PADDING_BYTES, so any leaf of 64 KiB can end."""
+"""The divisor that limits a leaf's padding, the unused rest of its last page, to a fraction of the leaf's size.
+
+A leaf grows until its padding is within this limit or within _PADDING_BYTES. A leaf of 64 KiB always meets it.
+"""
 
 
 Source = Callable[[], Iterable[Entry]]
@@ -114,6 +116,10 @@ class _File:
         self._built: list[bytes] = []
 
     def pages(self, buckets: Buckets) -> Iterator[bytes]:
+        """Lay out the B+ tree of each bucket, and then the root that lists them. Yields the pages if it builds them.
+
+        Entries are collected into a leaf until the next one needs a further page and the leaf has little padding.
+        """
         roots: list[Entry] = []
         for name in sorted(buckets):
             levels: list[_Branch] = []

@@ -1,8 +1,11 @@
 """Writes the rows of changes that have already happened elsewhere, for a restore. It never reads the engine.
 
-A put or a deletion gets the same `r`, `h` and `k` rows as in the original store (storage.row_keys). A range tombstone
-is written as clean, so the caller must finish with `attach_keys`, which does the cleaning and builds the lease index.
-Pure.
+A put or a deletion gets the same rows as in the original store (storage.row_keys): an `r` row with the change, an `h`
+row that indexes it by key, and a `k` row with the key's latest state.
+
+A range tombstone, which deletes many keys as one change, is recorded as if the `k` rows of its keys were gone. For the
+keys of a lease they are not yet, so the caller must finish with `attach_keys`, which deletes them and builds the lease
+index. Pure.
 """
 
 from __future__ import annotations
@@ -20,8 +23,8 @@ BATCH_BYTES = 2 << 20
 class ChangeRows:
     """Writes the rows of changes to an engine, in batches. Call the methods in the order of the changes.
 
-    Only changes from revision `swept` on are listed for the next compaction. The first large value raises the store's
-    format to `newest_format`, which is 6 or later.
+    `swept` is the revision of the last finished compaction: only changes from there on are listed for the next one to
+    visit. The first large value raises the store's format to `newest_format`, which is 6 or later.
     """
 
     def __init__(self, engine: Engine, swept: int, newest_format: int = formats.STORE_COMPRESSED) -> None:
@@ -33,9 +36,9 @@ class ChangeRows:
         self._ending: dict[int, int] = {}
         self.count = 0
         self.size = 0
-        """The bytes that the changes add to store_state.State.size."""
+        """The logical size of the changes so far in bytes, as the quota counts it (store_state.State.size)."""
         self.format = formats.STORE
-        """The format that the store's state must have. It depends on whether a value was large."""
+        """The format version that the caller must record in the store's state. It is higher once a value was large."""
 
     @property
     def full(self) -> bool:
@@ -90,12 +93,19 @@ class ChangeRows:
         self._batch = Batch()
 
     def clean(self) -> None:
-        """Write all rows, and delete the `k` rows of ended leases. Call this before a sweep, which deletes the `r` rows
-        that they can refer to (storage.engine.references)."""
+        """Write the pending batch, and delete the `k` rows of the keys whose leases a range tombstone has ended.
+
+        Call this before a compaction deletes history, because those `k` rows can refer to `r` rows in it
+        (storage.engine.references).
+        """
         self.attach_keys(())
 
     def attach_keys(self, granted: Collection[int]) -> None:
-        """Delete the `k` rows that the range tombstones of leases have ended, and index the keys of granted leases."""
+        """Write the pending batch, and bring the keys with leases up to date in one scan of the `k` rows.
+
+        It deletes the keys whose leases a range tombstone has ended, and adds the keys of the `granted` leases to the
+        lease index.
+        """
         self.write()
         if not granted and not self._ending:
             return

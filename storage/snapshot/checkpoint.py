@@ -55,13 +55,15 @@ class File(NamedTuple):
     name: str
     size: int
     tag: str
-    """The identifier of the file's content (storage/snapshot/tags.py). Empty for the small files,
-    which are always sent."""
+    """The identifier of the file's content (storage/snapshot/tags.py).
+
+    It is empty for the small files other than tables and blob files, which are always sent.
+    """
     follows: bool
 
     @property
     def label(self) -> str:
-        """The name under which a receiver keeps a data file, and reports that it has it."""
+        """NAME.TAG: the name under which a receiver keeps a data file, and reports that it has it."""
         return f"{self.name}.{self.tag}"
 
 
@@ -75,7 +77,11 @@ class Checkpoint:
 
     @classmethod
     def create(cls, store: Path, mark: int) -> Checkpoint:
-        """Take a checkpoint of the running store in `store`, which has flushed entry `mark`. Raises OSError."""
+        """Take a checkpoint of the running store in `store`, which must have flushed the log entry with index `mark`.
+
+        An attempt can fail if the store deletes a file meanwhile, so it is repeated. Raises OSError after TRIES
+        attempts.
+        """
         copy = copy_path(store, str(os.getpid()))
         for left in reversed(range(TRIES)):
             try:
@@ -140,8 +146,10 @@ class Checkpoint:
 
 
 def inspect(directory: Path) -> tuple[Contents, list[str]]:
-    """Open a store that no process writes, and check that it has all its data files. Returns what it contains, and the
-    names of these files. Raises OSError."""
+    """Open a store that no process writes, and check that it has all its data files. Raises OSError.
+
+    Returns its applied index, term and membership, and the names of those files.
+    """
     with closing(RocksEngine.view(directory, tries=1)) as view:
         stored = view.get(row_keys.STATE)
         try:
@@ -152,13 +160,16 @@ def inspect(directory: Path) -> tuple[Contents, list[str]]:
 
 
 def copy_path(store: Path, suffix: str) -> Path:
-    """A temporary directory of the store. A checkpoint uses its process id as the suffix."""
+    """The path of the temporary directory store.copy.SUFFIX. A checkpoint uses its process id as the suffix."""
     return auxiliary(store, f"copy.{suffix}")
 
 
 def remove_copies(store: Path, suffix: str = "*") -> None:
-    """Remove the store's temporary directory with this suffix, and the pinned copies of the process with this id. By
-    default, remove those of all processes."""
+    """Remove the temporary copies of the store that a process has left: store.copy.SUFFIX, and the links that kept
+    files readable for it (storage/engine/copies.py).
+
+    `suffix` is the process id. By default, the copies of all processes are removed.
+    """
     copies.remove_pinned(store, suffix)
     pattern = copy_path(store, suffix)
     for copy in pattern.parent.glob(pattern.name):

@@ -89,8 +89,11 @@ def reported(store: Path) -> str:
 
 
 def withdraw_if_intact(store: Path) -> bool:
-    """Remove the report if the store no longer has the damaged file that it names, because an operator has restored the
-    file or the error was transient. Returns whether it did. No process may have the store open. Raises OSError."""
+    """Remove store/DAMAGED if the file that it names is no longer damaged or needed. Returns whether it did.
+
+    That happens if an operator has restored the file, or the error was transient. No process may have the store open.
+    Raises OSError.
+    """
     named = _FILE.search(reported(store))
     if named is None:
         return False
@@ -122,8 +125,11 @@ def aside(store: Path) -> Path:
 
 
 def set_aside(store: Path) -> None:
-    """Move the damaged store aside, which leaves the member without a store. Call it only if the log begins at entry 1,
-    and so can rebuild all of it. Raises OSError."""
+    """Move the damaged store to store.damaged, which leaves the member without a store. Raises OSError.
+
+    Call it only if the log begins at entry 1, and so can rebuild the whole store. If store.damaged exists already, it
+    is kept, and the present store is deleted.
+    """
     (store / "REPLAYED").touch()  # if a crash loses this, the store is put back and set aside again
     replacement.remove_old(store)  # `recover` would put it in the place of a missing store
     shutil.rmtree(auxiliary(store, "next"), ignore_errors=True)  # it has links to the damaged tables
@@ -138,16 +144,19 @@ def set_aside(store: Path) -> None:
 
 
 def is_replayed(store: Path) -> bool:
-    """Whether store.damaged was set aside for a replay of the log. Release 0.2.0 also set a store aside without
-    replacing it."""
+    """Whether store.damaged was set aside so that the log could be replayed into a new store.
+
+    It is False for a store that release 0.2.0 has set aside without replacing it.
+    """
     return exists(aside(store) / "REPLAYED")
 
 
 def put_back(store: Path) -> bool:
-    """Put store.damaged in place of a store without data. Returns whether it did. Call `replacement.recover` first.
+    """Move store.damaged back to `store`, if that is missing or has applied no entry. Returns whether it did.
 
-    Only an empty store is deleted, and a missing one counts as empty, so a crash at any point
-    is harmless. Raises OSError."""
+    Call `replacement.recover` first. Only an empty store is deleted, so a crash at any point is harmless. Raises
+    OSError.
+    """
     kept = aside(store)
     if not exists(kept) or not _is_empty(store):
         return False
@@ -163,7 +172,7 @@ def put_back(store: Path) -> bool:
 
 
 def _is_empty(store: Path) -> bool:
-    """Whether the store has applied no entry. It can have a table nevertheless, with a checkpoint of its key counts."""
+    """Whether the store has applied no entry. It can still have a table file, in which it has saved its key counts."""
     try:
         return not data_files(store) or not inspect(store)[0].index
     except StoreDamaged:
@@ -171,9 +180,11 @@ def _is_empty(store: Path) -> bool:
 
 
 def _set_files_aside(store: Path) -> None:
-    """Set aside an anchored store, which cannot be renamed. store.damaged is built from hard links and appears by one
-    rename, and then the store is emptied. A crash in between leaves the damaged store in place,
-    whose damage is found again."""
+    """Set aside a store whose directory is a link or a mount point, and so cannot be renamed.
+
+    store.damaged is built from hard links and appears by one rename, and then the store is emptied. A crash in between
+    leaves the damaged store in place, whose damage is found again.
+    """
     if not exists(aside(store)):
         links = auxiliary(store, "old")
         links.mkdir(0o700)
@@ -186,8 +197,10 @@ def _set_files_aside(store: Path) -> None:
 
 
 def remove_aside(store: Path) -> None:
-    """Delete the damaged store, and what a crash has left of an earlier one. May take a second for each
-    few GB. Raises OSError."""
+    """Delete store.damaged, and what a crash has left of an earlier deletion. Raises OSError.
+
+    This can take a second for every few GB.
+    """
     _remove(aside(store))
 
 

@@ -50,8 +50,10 @@ _MASK = (1 << 64) - 1
 _EMPTY = (b"cluster", b"members_removed")
 _PUT: Final[int] = protobuf.put_event(b"")[0]
 _SEPARATOR: Final = b"_\0\0\0\0"
-"""The bytes that follow the revision in etcd's key. They include the upper half of the sub-revision,
-which an `r` key lacks."""
+"""The bytes between the revision and the 32-bit sub-revision in a key of etcd's bucket `key`.
+
+They are an underscore, and four zeros that widen the sub-revision to etcd's 64 bits.
+"""
 
 
 def snapshot(keyspace: Keyspace) -> tuple[int, Iterator[bytes]]:
@@ -83,6 +85,11 @@ def _checked(pages: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _changes(keyspace: Keyspace) -> Iterator[Entry]:
+    """Yield the entries of bucket `key`: all changes in the store's history, in order.
+
+    A revision with a range tombstone is expanded into single deletions. Old changes that an unfinished compaction has
+    exposed, by deleting their successors first, are left out.
+    """
     tombstones = keyspace.tombstones
     large = {_U64.pack(tombstone.main) for tombstone in tombstones.all}
     uncovered = tombstones.uncovered
@@ -98,8 +105,11 @@ def _changes(keyspace: Keyspace) -> Iterator[Entry]:
 
 
 def _expanded(keyspace: Keyspace, main: int) -> Iterator[Entry]:
-    """The entries of bucket `key` for a revision that has a range tombstone, with one deletion for each key. If the
-    tombstone is the revision's only change and its keys are already listed, no events are built."""
+    """Yield the entries of bucket `key` for revision `main`, which has a range tombstone: one deletion per key.
+
+    If the tombstone is the revision's only change, and the store has finished its list of the deleted keys, that list
+    is read directly, which saves building an event for each key.
+    """
     engine = keyspace.engine
     tombstone = next(stored for stored in keyspace.tombstones.all if stored.main == main)
     later = engine.first(row_keys.revision_key(main, 1), row_keys.revision_key(main + 1, 0))

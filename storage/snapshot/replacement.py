@@ -47,8 +47,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]*(\.sst|\.blob|\.json)?")
 _LABEL = re.compile(r".+\.(sst|blob)\.[0-9a-f]+")
 _HEX = frozenset("0123456789abcdef")
 SYNC_BYTES = 8 << 20
-"""The bytes after which a file that is being received is synced again, so that a WAL sync does not wait
-behind a whole file."""
+"""How many bytes of an incoming file are written between two syncs, so that no WAL sync waits behind a whole file."""
 
 
 class Rejected(Exception):
@@ -70,7 +69,7 @@ class Incoming:
 
     @property
     def have(self) -> list[str]:
-        """The labels of the data files that are complete."""
+        """The names (NAME.TAG) of the complete data files in store.next, which the sender need not send."""
         return sorted(path.name for path in self._next.iterdir())
 
     def receive(self, read: Callable[[int], bytes], received: Callable[[int, int], None]) -> Contents:
@@ -105,8 +104,11 @@ class Incoming:
         return self._finish(plan)
 
     def _make_room(self, plan: list[File]) -> None:
-        """Ensure that the disk has space for the plan's files, or raise OSError. Files of earlier transfers that are
-        not in the plan are deleted only if necessary, in case their source is asked again."""
+        """Ensure that the disk has space for the files that the stream's `plan` lists, or raise OSError.
+
+        Files of earlier transfers that are not in the plan are deleted only if space is short, because a later transfer
+        from their sender could reuse them.
+        """
         wanted = sum(file.size for file in plan if file.follows)
         needed = wanted + disk_sizes(self._next).transfer_free_bytes
         if free_bytes(self._next) < needed:
@@ -170,7 +172,7 @@ class Incoming:
 
 
 def _link_labeled(source: Path, target: Path) -> None:
-    """Link the data files of the store in `source` into `target`, under their labels."""
+    """Hard-link the data files of the store in `source` into `target`, each under the name NAME.TAG."""
     tags = Tags(source)
     for path in data_files(source):
         # A file can be linked already, or be deleted by its owner.
@@ -186,8 +188,10 @@ def _is_same_file(one: Path, other: Path) -> bool:
 
 
 def ready(store: Path) -> Contents | None:
-    """The description of the snapshot that waits in store.ready, or None. A snapshot without a valid CONTENTS does not
-    count, and the next transfer replaces it."""
+    """The applied index, term and membership of the snapshot that waits in store.ready; None if there is none.
+
+    A snapshot without a valid CONTENTS does not count, and the next transfer replaces it.
+    """
     try:
         index, term, row = json.loads((auxiliary(store, "ready") / "CONTENTS").read_text())
         return Contents(index, term, bytes.fromhex(row))
@@ -223,8 +227,11 @@ def recover(store: Path) -> None:
 
 
 def discard(store: Path, *, reuse: bool = False) -> None:
-    """Discard store.ready. `recover` or `remove_old` removes the files. With `reuse`, the next transfer begins with its
-    data files. They are complete and durable, so store.next is valid with any subset of the links."""
+    """Discard store.ready by renaming it to store.old, which `recover` or `remove_old` then deletes.
+
+    With `reuse`, its data files are first linked into store.next, so that the next transfer need not send them. They
+    are complete and durable, so a crash that leaves only some of the links is harmless.
+    """
     if reuse:
         auxiliary(store, "next").mkdir(0o700, exist_ok=True)
         _link_labeled(auxiliary(store, "ready"), auxiliary(store, "next"))
@@ -245,7 +252,10 @@ def _exactly(read: Callable[[int], bytes], size: int) -> bytes:
 
 
 def _plan(text: bytes, have: set[str]) -> list[File]:
-    """Parse the plan. Raises Rejected if a line is invalid, or if a file is neither sent nor already here."""
+    """Parse the list of files with which a stream begins. `have` holds the NAME.TAG of the files that are already here.
+
+    Raises Rejected if an item is invalid, or if a file is neither sent nor already here.
+    """
     try:
         plan = [File(*line) for line in json.loads(text)]
         for name, size, tag, follows in plan:

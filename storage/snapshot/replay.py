@@ -31,7 +31,8 @@ from storage.state import leases as stored_leases
 from storage.state.leases import Leases
 
 SWEEP_BYTES = 64 << 20
-"""The growth of the store since the last sweep from which a replayed compaction is swept at once."""
+"""How much the store must have grown since compacted history was last deleted, for a replayed compaction to delete it
+at once. Otherwise that waits for a later compaction, or for `Replay.finish`."""
 
 
 class Replay:
@@ -71,7 +72,7 @@ class Replay:
             raise Damaged(f"a change after revision {self.revision} has an unknown kind; a later release may read it")
 
     def _event(self, event: bytes) -> None:
-        """Add a stored event. It belongs to the current revision or begins the next one."""
+        """Write the rows of one encoded event. It must belong to the current revision, or begin the next one."""
         try:
             parsed = pb.Event.FromString(event).kv
         except DecodeError as error:
@@ -115,8 +116,11 @@ class Replay:
             self._sweep()
 
     def hash_kv(self, revision: int, compacted: int, *, summed: bool) -> int | None:
-        """What HashKV returned for `revision` while `compacted` was the compaction revision. None if the store does not
-        have that history yet, or no longer."""
+        """What HashKV returned for `revision` while `compacted` was the compaction revision.
+
+        None if the store does not have that history yet, or no longer. `summed` selects the variant of the hash that
+        the original cluster used (storage/state/hashes.py).
+        """
         if revision > self.revision or not self._hashable <= compacted <= revision:
             return None
         self._rows.write()
@@ -134,7 +138,10 @@ class Replay:
         return pb.HashKVResponse.FromString(run_steps(steps)).hash
 
     def finish(self, *, bump: int = 0, mark_compacted: bool = False) -> restore.Found:
-        """Complete the store. The arguments are those of `restore.restore`."""
+        """Delete the compacted history, write the leases and the store's state, and return a summary of the store.
+
+        `bump` is added to the revision. With `mark_compacted`, the store counts as compacted at the resulting revision.
+        """
         self._sweep()  # or the history could exceed a quota that the original has never reached
         self._write_leases()
         self._write_state(restore.bumped(self._state(), bump, mark_compacted))
@@ -163,6 +170,7 @@ class Replay:
         self._rows.attach_keys(self._granted)
 
     def _sweep(self) -> None:
+        """Delete the history before the compaction revision, unless that is done already."""
         if self._swept >= self.compacted:
             return
         self._rows.clean()

@@ -143,6 +143,10 @@ def _revision_of(change: Entry) -> bytes:
 
 
 def _change(rows: ChangeRows, main: int, sub: int, revision_key: bytes, kv: bytes, leases: set[int]) -> None:
+    """Write one entry of the bucket `key` to `rows`, as a put or, if `revision_key` ends in "t", as a deletion.
+
+    A put's lease is recorded in the history only if it is among `leases`.
+    """
     if not kv:  # `etcdutl snapshot restore --bump-revision` leaves a revision without a key
         return
     change = _parse_kv(kv)
@@ -159,8 +163,11 @@ def _change(rows: ChangeRows, main: int, sub: int, revision_key: bytes, kv: byte
 
 
 def _stored_deletions(snapshot: Database, compacted: int) -> Iterator[tuple[int, dict[int, bytes]]]:
-    """Each revision with a range tombstone, and its deletions by sub-revision. etcd keeps the bucket without updating
-    it, so it can list revisions that have been compacted since."""
+    """Yield each revision after `compacted` that has a range tombstone, with its deletion events by sub-revision.
+
+    They come from the bucket kvorum_deletions. etcd keeps that bucket without updating it, so it can list revisions
+    that have been compacted since.
+    """
     for main, entries in groupby(snapshot.entries(DELETIONS), lambda entry: int(_REVISION.unpack(entry[0])[0])):
         if main > compacted:
             yield main, {_REVISION.unpack(position)[2]: event for position, event in entries}
@@ -169,7 +176,11 @@ def _stored_deletions(snapshot: Database, compacted: int) -> Iterator[tuple[int,
 def _large_revision(
     rows: ChangeRows, main: int, changes: Iterator[Entry], deletions: dict[int, bytes], leases: set[int]
 ) -> None:
-    """Write a revision with range tombstones: its puts take the sub-revisions that `deletions` leave free."""
+    """Write revision `main`, which has range tombstones, with the sub-revisions that it had in the original store.
+
+    The deletions come from `deletions`, by sub-revision, and replace etcd's single deletions in `changes`. The puts in
+    `changes` take the remaining sub-revisions, in order.
+    """
     puts = (change for change in changes if len(change[0]) == _REVISION_BYTES)
     sub = 0
     while True:

@@ -37,8 +37,10 @@ def auxiliary(store: Path, suffix: str) -> Path:
 
 
 def forced(store: Path) -> Path:
-    """The directory in which the surviving member of a cluster builds its next store
-    (cluster/datadir/revision_bump.py)."""
+    """The directory store.forced, in which --force-new-cluster builds a copy of the store with a higher revision.
+
+    That copy then replaces the store (cluster/datadir/revision_bump.py).
+    """
     return auxiliary(store, "forced")
 
 
@@ -101,7 +103,10 @@ def _stages(store: Path) -> tuple[Path, Path]:
 
 
 def _mount_id(directory: Path) -> list[str]:
-    """The mount id, which reveals a bind mount within one file system. `is_mount` misses those."""
+    """The id of the mount that holds `directory`, as a list of at most one item.
+
+    It reveals a bind mount within one file system, which `Path.is_mount` misses.
+    """
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         return re.findall(r"mnt_id:\s*(\d+)", Path(f"/proc/self/fdinfo/{fd}").read_text())
