@@ -21,7 +21,10 @@ _GRPC_SCHEMES = ("https://", "unix://", "unixs://")
 def rule_of(
     ca_cert: File | None, cert_cert: File | None, cert_key: File | None, grpc_options: object, *, has_curve: bool
 ) -> ProtocolRule:
-    """The ProtocolRule for a client's TLS and CURVE arguments. Raises ValueError if a path is empty."""
+    """Build the rule that chooses the native protocol or gRPC for each endpoint, from a client's encryption arguments.
+
+    `has_curve` says whether the client has keys for CURVE, ZeroMQ's encryption. Raises ValueError if a path is empty.
+    """
     if grpc_options:
         _deprecation.ignored("grpc_options", "because kvorum's client does not use grpcio")
     tls = Tls(_path("ca_cert", ca_cert), _path("cert_cert", cert_cert), _path("cert_key", cert_key))
@@ -52,7 +55,10 @@ def endpoints_of(
 
 
 def port_hint(endpoints: str | Iterable[str], port: int | str | None, rule: ProtocolRule) -> str:
-    """Advice for a client whose only endpoint is a bare host, which python-etcd3 reaches at etcd's port. Else empty."""
+    """Advice to name etcd's port, for the text of an Unreachable error. Empty unless the only endpoint is a bare host.
+
+    For a host without a port, python-etcd3 dials etcd's port, but this client dials kvorum's native port.
+    """
     if not isinstance(endpoints, str) or port is not None or rule.requires_tls or rule.has_curve:
         return ""
     host = endpoints.strip()
@@ -89,7 +95,7 @@ def _host_and_port(endpoints: str | Iterable[str], host: str | None, port: int |
 
 
 def _endpoint(text: str, rule: ProtocolRule) -> str:
-    """The endpoint for `text`, with the protocols that the rule allows.
+    """Turn the text of one endpoint into an endpoint that records which protocols may be tried there.
 
     Unlike etcdctl, this raises ValueError for an endpoint that would leave the user's certificates or keys unused.
     """
@@ -99,7 +105,7 @@ def _endpoint(text: str, rule: ProtocolRule) -> str:
     if rule.has_tls and (is_native(text) or text.startswith("http://")):
         raise ValueError(f"{text} has no TLS: with ca_cert or cert_cert, name a client URL, such as https://HOST:2379")
     if not text.startswith(_GRPC_SCHEMES):
-        parse([text])  # the rule is more lenient
+        parse([text])  # raises for malformed forms that the rule would accept
     chosen = rule.choose(text)
     if isinstance(chosen, ClientUrl) and rule.has_curve:
         raise ValueError(f"{chosen} is reached by gRPC, which has no CURVE: omit the CURVE keys, or name a native port")

@@ -1,7 +1,10 @@
 """Chooses between the native protocol and gRPC for an endpoint that may offer either (NativeFirst).
 
-kvorum.core.protocols has decided what may be tried. The native protocol is first, as for any endpoint
-(kvorum._connections.lookup). The same connection turns to gRPC if
+A node has a *native port* for kvorum's own protocol over ZeroMQ, and a *client port* for etcd's clients. A *lookup*
+asks a client port over HTTP to name the native port (kvorum._connections.lookup).
+
+kvorum.core.protocols has decided what may be tried. The native protocol is first, as for any endpoint. The same
+connection turns to gRPC if
 
 - the endpoint is a server that names no native port, such as etcd, a gRPC proxy or a port with TLS,
 - it is a client port, and the native port that it names must not be used, or
@@ -35,10 +38,12 @@ from kvorum.wire import HEADER, Kind, Method, encode
 SILENCE_SECONDS = 0.3
 """How long a port may take for ZeroMQ's handshake before the endpoint is suspected to be for gRPC only."""
 LIBRARY_SILENCE_SECONDS = 1.0
-"""How long an application's client waits for the handshake of the native port that a node has named. It waits longer
-than a command, because only that port has exactly-once writes."""
+"""How long an application's client waits for the handshake of a native port that a lookup has named, before it uses
+gRPC. kvorum's commands wait only SILENCE_SECONDS. An application waits longer, because only the native port has
+exactly-once writes."""
 SILENCE_LOOKUPS = 3
-"""The extra time for the handshake of a named native port on a slow link, as a multiple of the lookup's duration."""
+"""How much longer a native port that a lookup has named may take for its handshake, as a multiple of the lookup's
+duration. This allows for slow links."""
 BALANCER_DIALS_MAX = 32
 """The most dials of a load balancer to reach one member. If the balancer chooses among five members at random, all of
 these dials miss once in 1,000 times."""
@@ -53,7 +58,8 @@ class _Attempt:
     began_at: float
     silent_at: float
     may_turn: bool
-    """Whether the dial may switch to gRPC, because the URL is known not to be the native port that is being dialed."""
+    """Whether the dial may switch to gRPC if it fails. It is set once the endpoint's gRPC URL is known to lead to
+    another port than the native one that is being dialed."""
     has_native_port: bool = False
     """Whether a lookup has named a native port."""
     silence_seconds: float = 0.0
@@ -94,8 +100,9 @@ class FallbackTransport(CallTransport):
     def _is_silent(self, attempt: _Attempt, now: float) -> bool:
         """Whether the dial should switch to gRPC because ZeroMQ's handshake gets no response.
 
-        etcd is silent because it waits for more than ZeroMQ's greeting. To tell it from a native port that is slow,
-        this starts an HTTP request, and a later call evaluates the result.
+        An etcd does not respond to ZeroMQ's greeting, but a native port may also just be slow. To tell them apart, this
+        starts a lookup in a thread (`attempt.probe`) once `attempt.silent_at` has passed, and a later call evaluates
+        its result. A native port that a lookup has already named needs no such test.
         """
         is_dialing = attempt.connection.phase is Phase.DIALING
         if now >= attempt.silent_at:
@@ -114,6 +121,12 @@ class FallbackTransport(CallTransport):
         return is_dialing and not attempt.endpoint.may_look_up
 
     def _open(self, connection: Connection, address: str, now: float) -> None:
+        """Dial `address`, which is the connection's endpoint or the native port that a lookup has named.
+
+        - A NativeFirst endpoint at which gRPC has worked is dialed by gRPC. An undecided one begins an _Attempt.
+        - A named native port is not dialed if the endpoint forbids that, because the user's TLS would go unused.
+        - Otherwise a named native port gets a time limit for its handshake, after which the dial switches to gRPC.
+        """
         if isinstance(address, NativeFirst):
             self._end_attempt()
             if address.is_native is False:
@@ -136,7 +149,8 @@ class FallbackTransport(CallTransport):
         super()._open(connection, address, now)
 
     def _connect(self, connection: Connection, address: str, curve: Curve | None, now: float) -> None:
-        """Open the socket, and restart the wait for a named native port, whose name may have been resolved long ago."""
+        """Open the socket. For a native port that a lookup has named, restart the time limit of the handshake, because
+        resolving its host name may have used up that time."""
         attempt = self._attempt_of(connection)
         if attempt is not None and attempt.has_native_port:
             attempt.silent_at = now + attempt.silence_seconds
@@ -155,6 +169,7 @@ class FallbackTransport(CallTransport):
         self._lost(connection, now, reason)
 
     def _lost(self, connection: Connection, now: float, reason: str) -> None:
+        """Handle a failed connection: switch its dial to gRPC if that is allowed, and otherwise tell the channel."""
         if (attempt := self._attempt_of(connection)) and attempt.may_turn:
             self._turn(attempt, now, reason)
             return
@@ -166,6 +181,12 @@ class FallbackTransport(CallTransport):
         super()._lost(connection, now, reason)
 
     def _hello_received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
+        """Pass the response to Hello on to the channel, unless the dial has to go on.
+
+        For an undecided endpoint, a success decides the protocol, and some failures only end this socket. A URL that is
+        meant for one member is dialed again if another member has responded. After BALANCER_DIALS_MAX such dials, the
+        channel gets NOT_FOUND.
+        """
         endpoint = connection.endpoint
         address = connection.found or connection.endpoint
         if isinstance(address, ClientUrl):
@@ -189,10 +210,10 @@ class FallbackTransport(CallTransport):
         super()._hello_received(connection, socket, batch, now)
 
     def _decide(self, connection: Connection, endpoint: NativeFirst) -> None:
-        """Record on the endpoint which protocol has worked, for its later connections.
+        """Record on the endpoint which protocol has worked, so that its later connections use the same one.
 
-        An application's client leaves it open if the native port may only have been slow or down, and so tries that
-        again for its next connection.
+        An application's client does not record gRPC if the native port may only have been slow or down. Its next
+        connection then tries the native protocol again.
         """
         self._refused.discard(endpoint)
         if not isinstance(connection.found, ClientUrl):
@@ -201,11 +222,14 @@ class FallbackTransport(CallTransport):
             endpoint.is_native = False
 
     def _reason_to_keep_dialing(self, connection: Connection, endpoint: NativeFirst, failure: bytes) -> str:
-        """The reason to keep dialing after this failure of Hello, or "" if the failure is the endpoint's result.
+        """The reason to keep dialing after Hello has failed, or "" if the channel should get this failure.
 
-        The first refusal by a URL is not final: behind a forwarded port, a native port may have come up between the two
-        dials. An etcd at the default client port never is, because kvorum may be restarting beside it. Nor is a refusal
-        during an outage, because a proxy for HTTP/1.1 never speaks gRPC.
+        `failure` is the batch with the response. A native port's failure leads to gRPC, if the dial may switch. A
+        failure over gRPC is held back in three cases:
+
+        - It is the endpoint's first. Behind a forwarded port, a native port may have come up since it was dialed.
+        - An etcd has responded at the default URL, which the user has not named. kvorum may be restarting beside it.
+        - A proxy has just reported that its server is down. A proxy for HTTP/1.1 never speaks gRPC.
         """
         if not isinstance(connection.found, ClientUrl):
             attempt = self._attempt_of(connection)

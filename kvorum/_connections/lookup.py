@@ -8,8 +8,9 @@ kvorum.core.hello verifies that the node at that address is the process that res
 address can lead to a different node. A restart between the two responses looks the same, so the first mismatch of a
 dial only repeats the lookup.
 
-A node on this machine can also fail Hello with a referral to its node key (kvorum.keys), and its metrics port with one
-to the native port. The transport then dials again, once, and the channel never sees that error.
+Hello is the first call on a connection. A node on this machine can fail it with a *referral*, an error text that tells
+how to connect: with the node's key file (kvorum.keys) or, if its metrics port was dialed, at the native port. The
+transport then dials again, once, and the channel never sees that error.
 """
 
 from __future__ import annotations
@@ -59,7 +60,8 @@ class ProxyOutage(NoNativePort):
 def look_up_any(resolver: Resolver, endpoint: str) -> tuple[str, Identity]:
     """Return the native address and the identity of a node at `endpoint`, whose host name may have several addresses.
 
-    The addresses take turns, and one that is silent is passed over. Blocking. Raises NotFound.
+    If one address fails or is slow, the next is asked too, and the first response counts. Successive calls start at
+    different addresses. Blocking. Raises NotFound.
     """
     authority = endpoint.partition("://")[2]
     if not has_name(f"tcp://{authority}"):
@@ -85,9 +87,9 @@ def look_up_any(resolver: Resolver, endpoint: str) -> tuple[str, Identity]:
 
 
 def look_up(endpoint: str, ip_address: str = "") -> tuple[str, Identity]:
-    """Return the native address of the node at `endpoint`, and its identity. Blocking.
+    """Ask the client port at `endpoint` over HTTP for the node's native address and identity, and return both.
 
-    Raises NotFound.
+    `ip_address` is dialed in place of the endpoint's host, if it is given. Blocking. Raises NotFound.
     """
     try:
         return _ask_over_http(endpoint, ip_address)
@@ -151,7 +153,10 @@ def _without_http1(endpoint: str, greeting: bytes) -> NotFound:
 
 
 def _contradicts_lookup(connection: Connection, hello: bytes) -> bool:
-    """Whether the batch with the response to Hello comes from another process than the response to the lookup."""
+    """Whether the node that has responded to Hello is another process than the one that responded to the lookup.
+
+    `hello` is the batch with that response. False if there was no lookup, or if Hello has failed.
+    """
     if connection.expected is None or connection.expected.instance_id is None or HEADER.unpack_from(hello)[3]:
         return False
     try:
@@ -193,9 +198,9 @@ class CallTransport(Transport[Connection]):
         super().pump(now)
 
     def send_cancellations(self, now: float) -> bool:
-        """Send the `cancellations` of all connections. Returns whether any were sent.
+        """Send the records that cancel calls or streams, on all connections. Returns whether any were sent.
 
-        Records that ZeroMQ does not accept wait for a later pump.
+        Records that ZeroMQ does not accept wait for a later pump().
         """
         sent = False
         for connection in self._channel.cancelling(now):
@@ -228,6 +233,11 @@ class CallTransport(Transport[Connection]):
             self._dial(connection, address, self._keys.reread(), now)
 
     def _received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
+        """Pass a batch to the channel. A response to Hello is checked first.
+
+        The socket is abandoned instead if the response has a referral to follow, comes without the node key that this
+        address requires, or contradicts the lookup. _ended() then decides how the dial goes on.
+        """
         if connection.phase is not Phase.HELLO_SENT or len(batch) < HEADER.size:
             self._channel.received(connection, batch, now)
             return
@@ -252,7 +262,10 @@ class CallTransport(Transport[Connection]):
         self._channel.received(connection, batch, now)
 
     def _accept_referral(self, connection: Connection, address: str, error: bytes) -> bool:
-        """Prepare to follow the referral in this error, if there is one. It must stay on this machine."""
+        """If the error of Hello has a referral, record its address and key for the next dial, and return True.
+
+        A connection follows at most one referral, and only from a loopback address to a loopback address.
+        """
         referral = Referral.find(error)
         if referral is None or connection in self._referred:
             return False
@@ -269,6 +282,11 @@ class CallTransport(Transport[Connection]):
         return True
 
     def _ended(self, connection: Connection, now: float, reason: str, *, foreign: bool) -> None:
+        """Handle the end of a socket: go on with the dial if there is another step, or else tell the channel.
+
+        The next step is a dial that was recorded in `_redials`, a second lookup after Hello has contradicted the first,
+        or a first lookup at a tcp:// endpoint that does not speak ZeroMQ (`foreign`).
+        """
         if connection in self._redials:
             self._close_socket(self._sockets.pop(connection))
             connection.phase = Phase.DIALING
@@ -300,6 +318,7 @@ class CallTransport(Transport[Connection]):
         self._watch(lookup.done.fileno())
 
     def _collect(self, now: float) -> None:
+        """Handle the finished lookups: dial the native address that each has found, or report its failure."""
         for connection, lookup in tuple(self._lookups.items()):
             result = lookup.result
             if result is None:

@@ -20,8 +20,8 @@ T = TypeVar("T")
 NEXT_ADDRESS_SECONDS = 0.25
 """How long gRPC and HTTP wait for a response before they dial the next address too (RFC 8305)."""
 LAST_RESORT_SECONDS = 1.0
-"""How long gRPC and HTTP wait for the other addresses before they also dial the one that the client has just left. A
-near member without a leader must not outrun the others."""
+"""How long gRPC and HTTP wait for a name's other addresses before they also dial the one that the client has just left.
+With a shorter wait, a nearby member without a leader would win against distant healthy ones."""
 
 
 class NotFound(Exception):
@@ -90,8 +90,11 @@ def _is_ipv6(address: str) -> bool:
 
 
 class Rotation:
-    """The order in which one channel dials the addresses of one name. A channel dials again only after it has left a
-    connection, so the addresses take turns. An abandoned dial in another thread can at worst change the order."""
+    """The order in which one client dials the IP addresses of one host name.
+
+    A client dials again only after it has left a connection, so each dial starts at another address. There is no lock:
+    an abandoned dial in another thread can at worst change the order.
+    """
 
     def __init__(self, spread: bool = False, preferred: str = "") -> None:
         self.preferred = preferred
@@ -118,19 +121,20 @@ class Rotation:
         self._tried = [one for one in self._tried if one != address] + [address]
 
     def reached(self, address: str) -> None:
-        """Record that this address has won a race, so that the next race dials it last."""
+        """Record that this address was the first to respond, so that the next dial tries it last."""
         self.dialed(address)
         self._reached = address
 
     def head_start(self, address: str) -> float:
-        """How long the dials of a race run before this address joins them, in seconds."""
+        """How long to wait for the addresses that are being dialed before this one is dialed too, in seconds."""
         return LAST_RESORT_SECONDS if address == self._reached else NEXT_ADDRESS_SECONDS
 
 
 def race(rotation: Rotation, found: list[str], ask: Callable[[str], T]) -> tuple[str, T]:
-    """The first address for which `ask` returns, and the result. If all raise, this raises one of their errors.
+    """Call `ask` for the addresses in `found`, with staggered starts. Returns the first that succeeds, and its result.
 
-    Blocking. Each `ask` has a thread, and must end by itself.
+    If all calls raise, this raises one of their errors. Blocking. Each call runs in a thread that is never cancelled,
+    so `ask` needs a timeout of its own.
     """
     outcomes: queue.Queue[tuple[str, T] | Exception] = queue.Queue()
 
@@ -165,8 +169,11 @@ def is_closed_port(failure: BaseException) -> bool:
 
 
 class Resolver:
-    """Resolves a name for each dial. A lookup that outlasts its dial serves the next one, so a slow name server costs
-    one thread for each name, and its answer is still used."""
+    """Resolves host names in threads, again for each dial, and keeps the Rotation of each name.
+
+    If a dial gives up before its name is resolved, the next dial waits for the same lookup. So a slow name server costs
+    only one thread for each name, and its late response is still used.
+    """
 
     def __init__(self, spread: bool) -> None:
         self._spread = spread

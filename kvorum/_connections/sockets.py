@@ -36,8 +36,8 @@ HEARTBEAT_TIMEOUT_MS = 2000
 HEARTBEAT_TTL_MS = 10_000
 """How long a node waits before it drops a client that has stopped sending heartbeats."""
 BROADCAST_TIMEOUT_MS = 30_000
-"""The heartbeat timeout for broadcasts, which have no chunks: one of 1 MiB takes 8 s at 1 Mbit/s. A node that is gone
-is noticed on the watch port."""
+"""The heartbeat timeout of a SubSocket. It is long because a broadcast is not split into chunks, and one of 1 MiB holds
+up the heartbeats for 8 s at 1 Mbit/s. The watches' other socket notices sooner that a node is gone."""
 RECEIVE_BYTES_MAX = 1 << 30
 """The size limit of a batch of responses. A larger one ends the connection, before more than this is allocated."""
 
@@ -100,7 +100,8 @@ class Socket:
         self.is_key_refused = False
         """Whether the node has ended the handshake because it does not allow the client's CURVE key."""
         self.timed_out = False
-        """Whether silence is known to have ended the connection. ZeroMQ does not report that."""
+        """Whether the connection is known to have ended by a timeout. Always False, because ZeroMQ does not report
+        that. Only a GrpcSocket, which has the same interface, sets it."""
         self.socket = context.socket(self._kind)
         monitor_address = f"inproc://kvorum-monitor-{next(_serial)}"
         self.socket.monitor(monitor_address, int(_MONITORED))
@@ -142,7 +143,10 @@ class Socket:
         return True
 
     def receive(self) -> bytes | None:
-        """The next batch, or None. It is empty while the chunks of one arrive. Broken chunks end the connection."""
+        """The next batch of responses, or None if nothing has arrived.
+
+        Returns b"" for a piece of a large batch or reply that is still incomplete. A malformed one ends the connection.
+        """
         frame = self.receive_frame()
         try:
             return None if frame is None else self._parts.join(self._chunks.join(frame))
@@ -196,7 +200,7 @@ class Socket:
 
 
 class SubSocket(Socket):
-    """A SUB socket for a node's broadcasts. It may miss publications without notice."""
+    """A SUB socket for the watch events that a node broadcasts. It may miss messages without notice."""
 
     _kind = zmq.SUB
     _options = ((zmq.HEARTBEAT_TIMEOUT, BROADCAST_TIMEOUT_MS),)

@@ -1,7 +1,10 @@
 """Moves batches between a channel of kvorum.core and its sockets: ZeroMQ's (kvorum._connections.sockets) or gRPC's.
 
-Transport.pump:  tick the channel, open and close its sockets, send its batches, pass on received ones
-between pumps:   poll the file descriptors; pump again when one is readable or the channel's `wake_at` has come
+A *channel* is the client's state machine for calls or for watches, which does no I/O itself. A *batch* is one message
+with any number of requests or responses.
+
+    Transport.pump:  tick the channel, open and close its sockets, send its batches, pass on received ones
+    between pumps:   poll the file descriptors; pump again when one is readable or the channel's `wake_at` has come
 """
 
 from __future__ import annotations
@@ -77,7 +80,7 @@ def _close_dropped(sockets: dict[int, AnySocket], pid: int) -> None:
 
 
 class AnyConnection(Protocol):
-    """A connection of either channel."""
+    """What the transport needs of a connection, be it one for calls or one for watches."""
 
     endpoint: str
     timed_out: bool
@@ -152,7 +155,10 @@ class Transport(Generic[C]):
                 socket.monitor_unread = True
 
     def pump(self, now: float) -> None:
-        """Do all that can be done without waiting. Then poll for at most `wait(now)` seconds, and pump again."""
+        """Do all that needs no waiting: receive, run the channel's timers, open and close sockets, and send.
+
+        The caller then polls for at most `wait(now)` seconds, and calls this again.
+        """
         channel = self._channel
         if self._resolving:
             self._collect_addresses(now)
@@ -182,7 +188,10 @@ class Transport(Generic[C]):
         return False
 
     def _receive_broadcasts(self, connection: C, now: float) -> bool:
-        """Pass publications to the channel, and return whether it got anything. Only WatchTransport has them."""
+        """Pass the watch events that the node has broadcast to the channel, and return whether it got anything.
+
+        Only WatchTransport receives broadcasts.
+        """
         return False
 
     def _received(self, connection: C, socket: AnySocket, batch: bytes, now: float) -> None:
@@ -192,7 +201,10 @@ class Transport(Generic[C]):
         """Release what a subclass keeps for a connection that is closed."""
 
     def _ended(self, connection: C, now: float, reason: str, *, foreign: bool) -> None:
-        """Handle the end of the connection's socket. For `foreign`, see Socket.foreign."""
+        """Tell the channel that the connection's socket has ended. A subclass may go on with the dial instead.
+
+        `foreign` means that the other end has closed it in the handshake, and so may speak another protocol.
+        """
         self._lost(connection, now, reason)
 
     def _lost(self, connection: C, now: float, reason: str) -> None:
@@ -352,7 +364,7 @@ class AnyWatchChannel(AnyChannel[W], Protocol[W]):
 
 
 class WatchTransport(Transport[W]):
-    """The transport of a WatchChannel, which also receives broadcasts."""
+    """The transport of a WatchChannel. It adds a SUB socket for the watch events that the node broadcasts."""
 
     _channel: AnyWatchChannel[W]
 
@@ -380,7 +392,10 @@ class WatchTransport(Transport[W]):
             self._forget(connection)
 
     def _receive_broadcasts(self, connection: W, now: float) -> bool:
-        """Apply the channel's subscription changes, and pass it the received publications."""
+        """Open the SUB socket if needed, update its subscriptions, and pass the received broadcasts to the channel.
+
+        Returns whether the channel has got a broadcast, or has been told that the socket has ended.
+        """
         channel = self._channel
         subscriber = self._subscribers.get(connection)
         if subscriber is None:

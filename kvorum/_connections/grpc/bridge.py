@@ -1,4 +1,9 @@
-"""Plays a node's part of the native protocol (docs/internals/protocol.md), by making a gRPC call for each request."""
+"""Plays a node's part of the native protocol (docs/internals/protocol.md), by making a gRPC call for each request.
+
+The *channel* is the client's state machine for calls or for watches (kvorum.core). It speaks only the native protocol,
+in which requests and replies are *records*, a message is a *batch* of them, and a connection begins with the call
+Hello. GOAWAY is the HTTP/2 frame by which a server stops taking new calls on a connection.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +64,10 @@ class Bridge:
 
     @property
     def is_finished(self) -> bool:
-        """Whether serve() is about to raise, so that no record may be handled."""
+        """Whether the connection has ended, and the channel has not been told of a GOAWAY before.
+
+        serve() then raises, and handle() must not be called any more.
+        """
         return self._connection.has_ended and not self._is_draining
 
     async def serve(self) -> None:
@@ -81,6 +89,10 @@ class Bridge:
                 raise
 
     def handle(self, record: Record) -> None:
+        """Process a record of the channel: store its auth token, start a task for a call or a stream, or pass it on.
+
+        A record for a running task goes to that task's inbox, except for STREAM_CLOSE, which cancels the task.
+        """
         if record.kind == Kind.TOKEN:
             self._token = record.payload
         elif record.kind in (Kind.CALL, Kind.STREAM_OPEN):
@@ -96,9 +108,10 @@ class Bridge:
             self._running[record.id].inbox.put_nowait(record.payload)
 
     def server_is_stopping(self) -> None:
-        """Tell the channel of a GOAWAY. A connection for watches ends at once.
+        """Handle a GOAWAY: tell the channel to make no new calls here, or end the connection if it is for watches.
 
-        GOAWAY counts as a failure if it has an error or leaves no call, so that the next dial has a backoff.
+        If GOAWAY has an error code, or the server has accepted no call but Hello and the login, the channel is told of
+        a failure, so that it backs off before it dials again.
         """
         connection = self._connection
         if not self._setup_id:
@@ -112,12 +125,13 @@ class Bridge:
             self._announce_remainder()
 
     def _announce_remainder(self) -> None:
-        """After GOAWAY, tell the channel which snapshots are still open on this connection."""
+        """After GOAWAY, send the channel a GOING_AWAY record with the IDs of the snapshots that are still open here."""
         if self._is_draining:
             snapshots = b"".join(map(SNAPSHOT_ID.pack, self._snapshots.open))
             self._respond(wire.encode(0, Kind.REPLY, GOING_AWAY, 0, snapshots))
 
     async def _run(self, record: Record, metadata: Metadata, inbox: asyncio.Queue[bytes]) -> None:
+        """Serve a call or a stream to its end, and send the channel its reply or its STREAM_CLOSE, with any error."""
         is_call = record.kind == Kind.CALL
         status = 0
         payload = b""
@@ -211,14 +225,14 @@ class Bridge:
     async def _etcds_header(self, metadata: Metadata) -> pb.ResponseHeader:
         """A response header with etcd's cluster and member IDs, which are 0 if etcd tells them only after a login.
 
-        It comes from MemberList or else from Status, because etcd's learners serve only the latter.
+        It comes from MemberList or else from Status, because etcd's learners serve only Status.
         """
         for method in (Method.MEMBER_LIST, Method.STATUS):
             try:
                 response = await self._connection.unary(METHODS[method].path, b"", metadata, limited=False)
             except KvorumError as error:
                 if error.code is Code.UNAVAILABLE and not error.text.endswith(LEARNER):
-                    raise  # an outage must not let another cluster pass
+                    raise  # without the IDs, a member of another cluster would be accepted
                 continue  # if the cause matters, the command's own request reports it
             kind = pb.StatusResponse if method is Method.STATUS else pb.MemberListResponse
             return kind.FromString(response).header

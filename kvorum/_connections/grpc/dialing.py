@@ -57,8 +57,9 @@ def _context_for(options: GrpcOptions) -> ssl.SSLContext:
 async def dial(url: ClientUrl, rotation: Rotation | None = None) -> Http2:
     """Open an HTTP/2 connection to a client URL. Raises Misconfigured, OSError or EOFError.
 
-    Without `loaded_tls`, each connection reads the TLS files, so a long-running command follows their renewal.
-    Resolving a name blocks the loop: the program's exit would wait for an executor, and so for a silent name server.
+    Unless the URL's options have a `loaded_tls` context, the TLS files are read again, so a long-running command picks
+    up renewed certificates. A host name is resolved in this thread, which blocks the event loop. In an executor, a
+    silent name server would delay the program's exit.
     """
     if not (url.startswith("unix") or _is_host_and_port(url)):
         raise Misconfigured("expected HOST:PORT without a user, and an IPv6 address in brackets, as in [::1]:2379")
@@ -72,7 +73,11 @@ async def dial(url: ClientUrl, rotation: Rotation | None = None) -> Http2:
 
 
 async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | None) -> Http2:
-    """Dial the addresses of the URL's host with staggered starts, and return the first connection that works."""
+    """Dial the addresses of the URL's host with staggered starts, and return the first connection that works.
+
+    If none works, this raises the most informative failure. That is Misconfigured if an address has refused the
+    settings. But if the URL has worked before and leads to several hosts, all addresses must have refused.
+    """
     parts = urlsplit(url)
     untried = rotation.order(addresses_of(parts.hostname or "", parts.port or 0))
     url.is_shared = are_several_hosts(untried)

@@ -60,8 +60,8 @@ _UNLIMITED = GrpcOptions()
 _CONTROL_PATHS = frozenset(
     METHODS[method].path for method in (Method.HELLO, Method.AUTHENTICATE, Method.STATUS, Method.MEMBER_LIST)
 )
-"""The paths of logins and probes, which have slots of their own. If they waited behind the program's calls, the server
-would seem dead."""
+"""The gRPC paths of the calls with which the client logs in and checks on a server. They count towards a separate limit
+of UNARY_CALLS_MAX: if they waited behind the application's calls, the server would seem dead."""
 _HEADERS = (
     (b"content-type", b"application/grpc"),
     (b"te", b"trailers"),
@@ -252,7 +252,8 @@ class Http2:
         return len(self._calls) < self._h2.remote_settings.max_concurrent_streams
 
     async def _turn(self) -> None:
-        """Wait until a stream may be free. One call is woken at a time, because thousands can wait."""
+        """Wait until the server's limit on concurrent streams may allow a new call. One waiting call is woken at a
+        time, because there can be thousands."""
         turn = asyncio.get_running_loop().create_future()
         self._waiting.append(turn)
         try:
@@ -301,7 +302,7 @@ class Http2:
         self._go_away(last_id & STREAM_ID_MAX)
 
     def _go_away(self, last_id: int) -> None:
-        """Take no new calls, and end those whose stream IDs are above `last_id`."""
+        """Take no new calls, and fail those whose stream IDs are above `last_id`. The first time, call `on_goaway`."""
         self.accepted_id = min(self.accepted_id, last_id)
         for id, call in self._calls.items():
             if id > last_id:
@@ -389,7 +390,8 @@ class Call:
     def _is_rejected(self, code: int) -> bool:
         """Whether a reset with this code proves that the server has not processed the request.
 
-        REFUSED_STREAM alone is no proof (statuses.RefusedStream).
+        REFUSED_STREAM alone is no proof, because HAProxy also sends it for requests that it has passed on. So the
+        request must also be incomplete, or beyond the server's limit on streams.
         """
         if code != ErrorCodes.REFUSED_STREAM or self.has_response:
             return False

@@ -29,12 +29,15 @@ def orders_progress(version: str) -> bool:
 
 
 async def is_reliable(connection: Http2) -> bool:
-    """Whether the server's progress responses can be trusted. Raises KvorumError if the server does not tell."""
+    """Whether the server responds to progress requests, and never ahead of the events that a response covers.
+
+    This asks the server for its members and its version. Raises KvorumError if that fails.
+    """
     try:
         members = await connection.unary(METHODS[Method.MEMBER_LIST].path, b"", (), limited=False)
         if not pb.MemberListResponse.FromString(members).header.member_id:
             return False  # the gRPC proxy
         status = await connection.unary(METHODS[Method.STATUS].path, b"", (), limited=False)
     except (errors.UserEmpty, errors.PermissionDenied):
-        return True  # the older versions tell anyone
+        return True  # the unreliable, older versions need no login for these calls
     return orders_progress(pb.StatusResponse.FromString(status).version)

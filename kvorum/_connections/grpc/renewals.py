@@ -72,6 +72,10 @@ class Renewals:
         return batch
 
     async def _join(self, batch: _Batch, lease_id: int, request: bytes) -> bytes | KvorumError:
+        """Add a renewal to a batch, and wait for its encoded response or its error, which is returned and not raised.
+
+        The last renewal that stops waiting cancels the batch's stream.
+        """
         outcome: _Outcome = asyncio.get_running_loop().create_future()
         batch.requests.append(request)
         batch.outcomes.setdefault(lease_id, deque()).append(outcome)

@@ -29,7 +29,8 @@ _unstarted: set[int] = set()
 class _Download:
     """Reads the gRPC stream of one snapshot into the queue `chunks`.
 
-    The last item is always an error. The reader of a complete snapshot stops before it, at the checksum.
+    When the stream ends, an error is queued, even if the snapshot was complete. In that case nobody sees the error,
+    because the last chunk is the checksum, and the reader stops there.
     """
 
     def __init__(self, connection: Http2, metadata: Metadata, tasks: asyncio.TaskGroup) -> None:
@@ -50,7 +51,10 @@ class _Download:
 
 
 class Snapshots:
-    """The snapshots of one connection. `on_end` is called whenever one has left `open`."""
+    """Serves the snapshot downloads of one connection.
+
+    `open` has the running downloads by ID. `on_end` is called whenever one of them has ended.
+    """
 
     def __init__(self, connection: Http2, tasks: asyncio.TaskGroup, on_end: Callable[[], None]) -> None:
         self._connection = connection
@@ -59,7 +63,11 @@ class Snapshots:
         self.open: dict[int, _Download] = {}
 
     async def respond(self, request: pb.SnapshotRequest, metadata: Metadata) -> bytes:
-        """The encoded response to a request that begins, continues, holds or cancels a snapshot. Raises KvorumError."""
+        """The encoded response to a snapshot request. Raises KvorumError.
+
+        A request without an ID gets a new one. `cancel` ends the download, and `hold`, which keeps a paused snapshot
+        open at a node, needs no action here. Any other request gets the next chunk, or b"" if none is ready.
+        """
         id = request.snapshot
         if not id:
             _unstarted.add(id := next(_ids))
@@ -76,6 +84,11 @@ class Snapshots:
         return await self._next_chunk(id, self.open[id])
 
     async def _next_chunk(self, id: int, download: _Download) -> bytes:
+        """The next encoded chunk, or b"" if none arrives within POLL_SECONDS. Raises the error of the gRPC stream.
+
+        The download ends after an error or the checksum. If the server has rejected the stream or its token before the
+        first chunk, the snapshot's ID stays valid, so that the request can be repeated.
+        """
         try:
             async with asyncio.timeout(POLL_SECONDS):
                 chunk = await download.chunks.get()

@@ -89,9 +89,10 @@ class GrpcSocket:
         return responses.popleft() if responses else None
 
     def read_monitor(self) -> None:
-        """Update `up` and `reason`.
+        """Mark the socket as `up`, and set `reason` if the connection has ended.
 
-        The socket counts as up at once: Hello waits for the handshakes, and reports their failures.
+        The socket counts as up before it has connected. So the client sends its first request, Hello, at once, and a
+        failed TLS or HTTP/2 handshake can be reported as the error of that request.
         """
         self.up = True
         self.reason = self.reason or self._worker.ending
@@ -132,9 +133,10 @@ class _Worker:
         self._task = self._loop.create_task(self._serve())
 
     def submit(self, batch: bytes) -> bool:
-        """Queue a batch, from the owner's thread. Returns False if the worker has ended without taking it.
+        """Queue a batch for the worker, from the thread that owns the socket. Returns False if the worker has ended.
 
-        If the worker ends at the same time, whichever thread takes the batch from the queue reports it as not sent.
+        If the worker ends at the same moment, exactly one of the two threads takes the batch back from the queue. The
+        owner then returns False, whereas the worker replies UNPROCESSED to the batch's calls.
         """
         self._requests.append(batch)
         if self._takes_requests:
@@ -154,6 +156,7 @@ class _Worker:
         self.readable.close()
 
     def run(self) -> None:
+        """Run the event loop until the connection ends. Then fail the unsent calls, and set `ending`."""
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGPIPE})  # the program may have made it fatal
         with self._bell, closing(self._wakeup), closing(self._loop):
             reason = "connection closed"
@@ -177,6 +180,7 @@ class _Worker:
             self._task.cancel()
 
     async def _serve(self) -> None:
+        """Dial, and pass the queued records to a Bridge. A mistake in the settings becomes the error of Hello."""
         try:
             connection = await dial(self._url, self._rotation)
         except Misconfigured as mistake:

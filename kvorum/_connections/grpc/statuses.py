@@ -49,7 +49,7 @@ class RefusedStream(errors.Ambiguous):
 
 
 def is_grpc(headers: Headers) -> bool:
-    """Whether messages follow these first headers of a response."""
+    """Whether the first headers of a response show that it is gRPC: HTTP status 200, and gRPC's content type."""
     media_type = headers.get(b"content-type", b"").lower().partition(b";")[0].partition(b"+")[0].strip()
     return headers.get(b":status") == b"200" and media_type == b"application/grpc"
 
@@ -67,7 +67,10 @@ def error_of(headers: Headers) -> errors.KvorumError | None:
 
 
 def is_unsendable(error: errors.KvorumError) -> bool:
-    """Whether a response exceeds the server's limit. Only grpc-go's text tells that from an overload."""
+    """Whether the error means that a response was larger than the server may send.
+
+    An overloaded server uses the same code, so this looks for grpc-go's text.
+    """
     return error.code is Code.RESOURCE_EXHAUSTED and "trying to send message larger than max" in error.text
 
 

@@ -1,4 +1,7 @@
-"""Streamed ranges, in the form that the native protocol gives them."""
+"""Reads a large range over gRPC, and delivers it in parts, as a node does over the native protocol.
+
+The receiver is the *channel*, the client's state machine for calls (kvorum.core.channel).
+"""
 
 from __future__ import annotations
 
@@ -23,9 +26,9 @@ Deliver = Callable[[bytes], None]
 async def range_stream(
     connection: Http2, request: bytes, metadata: Metadata, grants: asyncio.Queue[bytes], deliver: Deliver
 ) -> None:
-    """Deliver the parts of a streamed range, under the channel's flow control. Raises KvorumError.
+    """Read the range of an encoded RangeRequest, and call `deliver` with each encoded part. Raises KvorumError.
 
-    Each item of `grants` allows a number of further parts.
+    `grants` is the flow control. Each item is a little-endian integer: how many more parts may be delivered.
     """
     credit = 0
     async with aclosing(_parts(connection, request, metadata)) as parts:
@@ -37,7 +40,11 @@ async def range_stream(
 
 
 async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> AsyncGenerator[bytes, None]:
-    """Yield the encoded parts of a range: from RangeStream or, if the server lacks that, from paged Range calls."""
+    """Yield the encoded parts of a range: from RangeStream or, if the server lacks that, from paged Range calls.
+
+    If the auth token is refused between two pages, the last item is SUSPENDED and a RangeResponse with the next key, so
+    that the channel can go on from there with a new token.
+    """
     latest = b""
     try:
         async with connection.call(METHODS[Method.RANGE_STREAM].path, metadata) as call:

@@ -1,9 +1,12 @@
 """Carries the watches of a connection on one gRPC stream for each auth token, as etcd's clientv3 does.
 
-The watch channel opens a stream for each watch. A proxy allows only about 100 at a time, and a further one would wait
-for ever. So here they share a stream, and the responses are told apart by the IDs that the server assigns. Only the
-order relates a `created` response to its request, and etcd's gRPC proxy does not keep it. So one watch is created at a
-time.
+The *channel*, the client's state machine for watches (kvorum.core.watch_channel), opens a stream for each watch. A
+proxy allows only about 100 at a time, and a further one would wait for ever. So here they share a gRPC stream, and the
+responses are told apart by the IDs that the server assigns. Only the order relates a `created` response to its request,
+and etcd's gRPC proxy does not keep it. So one watch is created at a time.
+
+The channel also opens one stream without a watch. On it, it sends *probes*: progress requests that test whether the
+server responds, and that ask for the progress of all watches at once.
 """
 
 from __future__ import annotations
@@ -33,10 +36,11 @@ class _Watch:
     id: int = _ALL
     wants_progress: bool = False
     stale_responses: int = 0
-    """How many of the next progress responses may predate the watch's creation, and would make it skip history."""
+    """How many progress requests were still without a response when this watch was created. Their responses do not
+    cover this watch, which could skip events if it resumed from their revision."""
     safe_revision: int = 0
-    """The lowest revision at which a progress response is safe for the watch: it is then newer than the watch's
-    creation, or covers nothing that the watch has yet to get."""
+    """The lowest revision at which a progress response may be delivered despite `stale_responses`. Such a response was
+    either made after the watch's creation, or covers no event that the watch has yet to get."""
 
 
 class Watches:
@@ -50,11 +54,18 @@ class Watches:
     async def serve(
         self, metadata: Metadata, inbox: asyncio.Queue[bytes], deliver: Callable[[bytes], None], *, is_kvorum: bool
     ) -> None:
-        """Serve one stream of the channel, whose requests are in `inbox`. Raises KvorumError.
+        """Serve one stream of the channel, until it is cancelled or raises KvorumError.
 
-        etcd ignores a progress request on a stream without a watch, so the channel's probes get their response here,
-        and HTTP/2's pings detect a silent server. After that response, the channel requests progress for each watch. If
-        it must not (kvorum._connections.grpc.progress), the response claims to cover all streams, up to revision 0.
+        The stream's requests arrive in `inbox`, and its responses go to `deliver`. A request that creates a watch adds
+        that watch to the shared gRPC stream of its token. All later requests ask for that watch's progress.
+
+        A probe is not sent to the server, because etcd ignores a progress request on a stream without a watch. It gets
+        its response here, and HTTP/2's pings detect a silent server instead. There are two such responses:
+
+        - An empty one, if the server's progress responses can be trusted (kvorum._connections.grpc.progress). It
+          reports on no watch, so the channel goes on to request the progress of each.
+        - Otherwise one with `all_streams`, which reports revision 0 for every watch. That advances no watch, and keeps
+          the channel from requesting more.
         """
         while pb.WatchRequest.FromString(request := await inbox.get()).HasField("progress_request"):
             probed = pb.WatchResponse(watch_id=_ALL)
@@ -87,6 +98,7 @@ class Watches:
                     del self._streams[key]
 
     async def _inquire(self) -> None:
+        """Ask the server whether its progress responses can be trusted, and store the result in `_has_progress`."""
         try:
             self._has_progress = await progress.is_reliable(self._connection)
         except errors.Refused:
@@ -126,7 +138,8 @@ class _SharedStream:
     def error_of(self, watch: _Watch) -> KvorumError:
         """The error with which a watch ends after the stream has failed.
 
-        A request that is too large ends only its own watch. The others resume.
+        If a create request was too large, only the watch that sent it gets RequestTooLarge. The other watches get
+        Stopped, after which the channel creates them again.
         """
         assert self.error is not None
         is_creating = bool(self._uncreated) and self._uncreated[0] is watch
@@ -141,6 +154,7 @@ class _SharedStream:
             self._outbox.put_nowait(_PROGRESS)
 
     async def _run(self, connection: Http2, metadata: Metadata) -> None:
+        """Send the requests and dispatch the responses. When the stream ends, set `error` and wake all watches."""
         call: Call | None = None
         try:
             async with connection.call(METHODS[Method.WATCH].path, metadata) as call:
@@ -155,7 +169,7 @@ class _SharedStream:
         except KvorumError as error:
             is_too_large = (call is not None and call.has_oversized_response) or statuses.is_unsendable(error)
             self.error = errors.Refused(error.text, Code.OUT_OF_RANGE) if is_too_large else error  # resuming is futile
-        for watch in (*self._uncreated, *self.watches):  # the channel reads nothing after the first that resumes
+        for watch in (*self._uncreated, *self.watches):  # a refused create first: other errors end the connection
             watch.inbox.put_nowait(b"")
 
     async def _send_all(self, call: Call) -> None:
@@ -206,7 +220,10 @@ class _SharedStream:
             self._outbox.put_nowait(self._uncreated[0].create)
 
     def _progressed(self, response: pb.WatchResponse) -> None:
-        """Deliver a progress response to the watches that want one. Where it may be stale, request another."""
+        """Deliver a progress response to the watches that have asked for one.
+
+        If the response may be older than a watch's creation, that watch is skipped, and progress is requested again.
+        """
         if not self._orders_progress():
             response.all_streams.SetInParent()  # the program has asked for it, but no watch may resume from it
         encoded = response.SerializeToString()
