@@ -370,7 +370,8 @@ class Client(BrowseMethods):
     async def _snapshot_client(self) -> AsyncIterator[Client]:
         """Yield the client for a snapshot's download: a second one at the same node if possible, or else this one.
 
-        Only a second connection may read ahead (kvorum.core.read_ahead).
+        Only a second client requests several chunks at a time, because they would delay this client's other calls. If
+        the node fails the second client, this client leaves that node too.
         """
         node = identity_of(await self.hello())
         if isinstance(self._channel.address, ClientUrl):  # gRPC does not read ahead
@@ -422,7 +423,10 @@ class Client(BrowseMethods):
             raise
 
     async def _download(self, reader: SnapshotReader, is_shared: bool) -> AsyncGenerator[bytes, None]:
-        """Yield the chunks of a snapshot, which can be empty (kvorum.core.read_ahead)."""
+        """Yield the chunks of a snapshot, which can be empty.
+
+        Later chunks are requested ahead (kvorum.core.read_ahead), unless the connection `is_shared` with other calls.
+        """
         ahead = ReadAhead(reader, is_shared=is_shared)
         calls: deque[tuple[Call, asyncio.Future[None]]] = deque()
         loop = asyncio.get_running_loop()

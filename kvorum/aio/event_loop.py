@@ -1,5 +1,8 @@
 """Drives a channel from an asyncio event loop.
 
+A *channel* is the client's state machine for calls or for watches (kvorum.core), and its *transport* has the sockets.
+A *pump* is one round of I/O between the two, which never waits.
+
 Private (docs/reference/python.md).
 """
 
@@ -23,8 +26,8 @@ class ChannelDriver(Generic[C]):
 
     Args:
       deliver: called after each pump, to hand over what the channel has received.
-      restart: called if an exception such as KeyboardInterrupt has interrupted a pump. It must make the channel sound
-        again, and without connections.
+      restart: called if an exception such as KeyboardInterrupt has interrupted a pump. It must reset the channel to
+        a consistent state without connections.
       keys: the client's keys.
       transport: the class of the transport.
     """

@@ -43,7 +43,10 @@ class Lease(LeaseHandle):
             keeper.on_loss(held.ending, lambda: on_lost(self))
 
     async def wait_lost(self) -> bool:
-        """Wait until the lease is lost. Returns False if its renewals are stopped."""
+        """Wait until the lease is lost, and return True.
+
+        Returns False if the lease is revoked, let_go() is called or the client is closed.
+        """
         await _waiting.wait_in_loop(self._ending)
         return self.lost
 

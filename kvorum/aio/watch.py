@@ -29,7 +29,10 @@ HELLO_SECONDS = 1.0
 
 
 class Watcher:
-    """All watches of one client. `calls` is the channel of its calls."""
+    """Runs all watches of one client in the event loop, on a connection of their own.
+
+    `calls` is the state machine of the client's other requests, which has the endpoints and the login.
+    """
 
     def __init__(self, client: AsyncClient, calls: Channel, discover: bool, keys: Keyring) -> None:
         self._client = client
@@ -130,6 +133,7 @@ class Watcher:
         self._channel.learn(hello, self._calls.address, others=self._discover, token=token, replaces=refused)
 
     def _deliver(self) -> None:
+        """Pass responses and errors to their watches, and start a task for Hello or a read if they need one."""
         deliveries = self._channel.deliveries
         while deliveries:
             delivery = deliveries.popleft()
@@ -161,7 +165,11 @@ class Watcher:
             self._discovery = None
 
     async def _settle_doubts(self) -> None:
-        """Make linearizable reads until each watch in doubt is confirmed or ended (kvorum.core.watch_doubts)."""
+        """Check the watches to which a member has shown an older revision than they had seen.
+
+        A linearizable read tells whether the member only lags. If the cluster has gone back, as after a restore, the
+        watch ends. A failed read is repeated.
+        """
         channel = self._channel
         try:
             while channel.doubts:

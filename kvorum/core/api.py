@@ -270,7 +270,7 @@ def delete(
 class DeleteMethod(Protocol[Existed_co, Response_co]):
     """The type of a client's delete(), whose result depends on `return_response`.
 
-    It is spelled out because the ParamSpec that types the other methods would drop the overloads.
+    A client's other methods get their types from this module's functions by a ParamSpec, which cannot carry overloads.
     """
 
     @overload

@@ -1,4 +1,8 @@
-"""A channel's calls that are on no connection: those that wait to be sent, and the finished ones. Pure."""
+"""A client's calls that are on no connection: those that wait to be sent, and the finished ones.
+
+A write is *in doubt* if an earlier attempt may have been applied. It can be sent again only in a *session*, in which
+the cluster applies each write once (kvorum.core.session). Pure.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,7 @@ class Backlog:
         self.retry_at = NEVER
         """The earliest time in `retries`."""
         self.held: list[Call] = []
-        """Writes that wait for the response to SessionOpen. Other calls may overtake them."""
+        """The writes that wait until the cluster has opened a session for them. Other calls may overtake them."""
         self.finished: deque[Call] = deque()
 
     def __len__(self) -> int:
@@ -64,7 +68,10 @@ class Backlog:
                 self.outbox.append(call)
 
     def retry(self, call: Call, error: KvorumError, now: float, needs: float = 0.0) -> None:
-        """Send a call again after a backoff. If less than `needs` seconds would be left then, end it with `error`."""
+        """Schedule a call to be sent again after a backoff, or end it with `error` if its deadline is too near.
+
+        `needs` is how many seconds the new attempt is expected to take. A write in doubt is always scheduled.
+        """
         when = now + min(RETRY_MIN * 2**call.attempts, RETRY_MAX) * self._rng.uniform(0.5, 1.0)
         if when + needs >= call.deadline and not call.in_doubt:
             self.finish(call, error)
@@ -85,7 +92,11 @@ class Backlog:
         self.held.clear()
 
     def expire(self, now: float, unreachable: Callable[[], KvorumError]) -> float:
-        """End the calls whose deadline has passed. Returns the earliest deadline of the others."""
+        """End the calls whose deadline has passed. Returns the earliest deadline of the remaining calls.
+
+        A write in doubt ends with DeadlineExceeded. Any other call gets the error of its last attempt or, without one,
+        the error that `unreachable` returns.
+        """
         for call in self.held:
             if call.deadline <= now and call.error is None:
                 call.error = errors.Unavailable("kvorum: the write was not sent: the cluster opened no session in time")

@@ -90,6 +90,7 @@ class DiskUsage(NamedTuple):
 
 
 def history_pages(key: Key, revision: int, limit: int, timeout: float | None) -> Plan[History]:
+    """Page through the versions of a key, newest first. Each page takes a second request, for their times."""
     if limit < 0 or revision < 0:
         raise ValueError("limit and revision cannot be negative")
     request = pb.KeyHistoryRequest(key=to_bytes(key), revision=revision, limit=limit)
@@ -148,8 +149,8 @@ def _level(
 ) -> Plan[Page]:
     """Page through one level of the key hierarchy, for ls() or du().
 
-    A prefix without the trailing separator is first taken as the name of a key and a folder. If neither exists, or the
-    user may not read them, it is taken as the beginning of a name.
+    A prefix without the trailing separator, such as "a", first selects the key "a" and the folder "a/". If neither
+    exists, or the user may not read them, it selects all names that begin with "a".
     """
     request.folder = bool(request.prefix) and not request.prefix.endswith(request.separator)
     found = False
@@ -172,7 +173,11 @@ def _level(
 
 
 class _Ranking:
-    """Keeps the `limit` largest of a series of Usage in key order. Consecutive ones with one name are added up."""
+    """Keeps the `limit` largest of the Usage entries that add() gets in key order.
+
+    Consecutive entries with the same name, as of a folder that spans two pages, count as one. `on_complete` is called
+    with each entry once its sum is final.
+    """
 
     def __init__(self, limit: int, on_complete: Callable[[Usage], object] | None) -> None:
         self._limit = limit

@@ -21,7 +21,7 @@ TIMEOUT_SECONDS = 10.0
 def with_grace(timeout: float) -> float:
     """The total time limit of a method that waits up to `timeout` seconds for another client or an event.
 
-    The method's own requests need time too, and even a short wait should outlast a change of leader.
+    It adds a second for the method's own requests, and is at least 3 s, to outlast a change of leader.
     """
     return max(timeout + 1.0, 3.0)
 

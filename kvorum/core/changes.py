@@ -23,7 +23,7 @@ def changes(
       HistoryChanged: the position belongs to another cluster, or this one was restored or started with
         --force-new-cluster.
       ChangesUnsupported: another member runs an older release.
-      Refused: with the code UNIMPLEMENTED, if this member does.
+      Refused: with the code UNIMPLEMENTED, if the connected member runs an older release.
     """
     request = pb.ChangesRequest(position=position, max_bytes=max_bytes).SerializeToString()
     return Request(Method.CHANGES, request, pb.ChangesResponse.FromString, True, timeout)
@@ -58,7 +58,10 @@ def revision_at(time: float, *, timeout: float | None = None) -> Request[int | N
 
 
 def locate_time(time: float, *, timeout: float | None = None) -> Request[pb.RevisionTimeResponse]:
-    """The whole response to the request of `revision_at`, which also says how certain the revision is."""
+    """Find the revision at a Unix time as revision_at() does, and return the whole RevisionTimeResponse.
+
+    The response also says how certain the revision is.
+    """
     return Request(Method.REVISION_TIME, _time_request(time), pb.RevisionTimeResponse.FromString, True, timeout)
 
 

@@ -14,13 +14,15 @@ A streamed range has a *stream* (kvorum.core.range_stream) and one call for each
 opens the stream. Each call waits in the pending table under the stream's id. Parts that arrive while no call is waiting
 are buffered.
 
-A *connection* goes through these phases:
+A *connection* begins with Hello, a call that identifies the node and lists the members. It goes through these phases:
 
     dialing ──▶ connected ──▶ Hello sent ──▶ ready ──▶ draining ──▶ closed
 
-New calls go to the current connection only. If a node responds but cannot serve (no leader, timed out), or does not
-respond within the deadlines, and a new connection may lead to another node, its connection is drained: it gets no new
-calls. The pending calls that are safe to repeat move on (kvorum.core.probe), and the others wait for their responses.
+New calls go to the current connection only. A node is *suspected* if it responds but cannot serve (no leader, timed
+out), or does not respond within the deadlines. If a new connection may lead to another node, the present one is then
+drained: it gets no new calls. The pending calls that are safe to repeat move on (kvorum.core.probe), and the others
+wait for their responses.
+
 A gRPC connection is also drained after GOAWAY. Then its streams go on (kvorum.core.remainder), and the calls that the
 server has not seen are sent again, also writes.
 
@@ -73,11 +75,11 @@ it expires, the next endpoint is tried."""
 SUSPECT_SECONDS = 1.0
 """How long a call may wait for its response before its node is suspected of not serving."""
 CONNECTING_SECONDS = 0.1
-"""How much of a call's wait for the connection counts towards SUSPECT_SECONDS. If all of it did, a distant client would
-leave each connection at once."""
+"""The most of a call's wait for its connection that counts towards SUSPECT_SECONDS. If the whole wait counted, a
+distant client, which is slow to connect, would suspect each node as soon as it is connected."""
 SUSPECT_CALLS = 3
-"""The number of timeouts in a row after which a node is suspected, even if no call has waited SUSPECT_SECONDS.
-Cancelled reads count only if there were this many in a row, over SUSPECT_SECONDS."""
+"""The number of timeouts in a row after which a node is suspected, even if no call has waited SUSPECT_SECONDS. Reads
+that the application cancels count too, but only if the node has also been silent for SUSPECT_SECONDS."""
 NEW_KEY_SECONDS = 2.0
 """How long a call is retried while nodes refuse the client's CURVE key. A node takes a second to notice a key that has
 been added."""
@@ -121,7 +123,10 @@ class Channel:
         self._clear(None)
 
     def _clear(self, earlier: Sender | None) -> None:
-        """Set up the state without calls and connections."""
+        """Reset the channel to have no calls and no connections.
+
+        `earlier` is the Sender from before a restart(), whose request IDs must not be used again.
+        """
         backlog = self._backlog = Backlog(self._rng)
         self.outbox = backlog.outbox
         self.finished = backlog.finished
@@ -144,7 +149,11 @@ class Channel:
         self._sender = sender
 
     def restart(self, calls: Iterable[Call], now: float) -> None:
-        """Forget all connections, and go on with these calls (kvorum.core.recovery). The caller closes the sockets."""
+        """Forget all connections and queues, which an exception may have damaged, and go on with `calls`.
+
+        Open streams end with an error. A call is sent again if that is safe (kvorum.core.recovery). The caller closes
+        the sockets.
+        """
         for streams in (self._streams, *(remainder.streams for remainder in self._remainders.values())):
             for stream in streams.all_open():
                 stream.error = ended_early(INTERRUPTED)
@@ -194,7 +203,11 @@ class Channel:
         return [*self._draining, self.current] if self.current else [*self._draining]
 
     def submit(self, call: Call, now: float) -> None:
-        """Queue a call for the next batch. Without a connection, the next tick() dials."""
+        """Queue a call for the next batch. Without a connection, the next tick() dials.
+
+        A call for the next part of an open stream sends no request: it gets a buffered part at once, or waits for one.
+        A request that is too large fails at once. If avoid() has named the connected member, that is left first.
+        """
         if self._avoided:
             avoided = self._avoided
             self._avoided = 0
@@ -248,7 +261,8 @@ class Channel:
 
     @property
     def address(self) -> str:
-        """The address of the connected node's request port, if a lookup has found it. Otherwise `via`."""
+        """The address at which the connected node takes calls. That is `via`, unless the endpoint is another port of
+        the node, such as etcd's client port, which has named this address."""
         current = self.current
         if current is None:
             return self.via
@@ -294,7 +308,8 @@ class Channel:
     # ---- time
 
     def tick(self, now: float) -> None:
-        """Do what is due at `now`: end calls whose deadline has passed, retry calls, probe, give up dialing, dial."""
+        """Do what is due at `now`: end calls whose deadline has passed, release retries, give up a slow dial or login,
+        ask a slow node whether it has a leader, refresh the members, and dial."""
         self._now = now
         if now >= self._sweep_at:
             self._sweep(now)
@@ -337,7 +352,10 @@ class Channel:
         self.wake_at = wake
 
     def _probe(self, connection: Connection, now: float) -> None:
-        """Request the node's Status, to see if it has a leader, once a repeatable call has waited too long."""
+        """Check whether a repeatable call that needs a leader has waited PROBE_SECONDS. Schedule the next check.
+
+        If one has, the next batch requests the node's Status, which shows whether the node has a leader.
+        """
         oldest = next(filter(movable, connection.pending.values()), None)
         waiting = (oldest, *self._backlog.held[:1])
         waiting_since = min((call.submitted_at for call in waiting if call), default=NEVER)
@@ -363,7 +381,10 @@ class Channel:
             self._backlog.fail_unsent(refusal, now - patience)
 
     def _sweep(self, now: float) -> None:
-        """End the calls whose deadline has passed. Looks at every call, but runs only when a deadline has passed."""
+        """End the calls whose deadline has passed, and suspect a node that has left them without a response.
+
+        This looks at every call, but runs only when a deadline has passed.
+        """
         expired_held = any(call.deadline <= now for call in self._backlog.held)
         earliest = self._backlog.expire(now, self._unreachable)
         if expired_held and self.current is not None and now - self.current.open_sent_at >= SUSPECT_SECONDS:
@@ -395,7 +416,7 @@ class Channel:
     # ---- the connection's side
 
     def dialing(self, connection: Connection, address: str, now: float) -> None:
-        """Start the time limit of a lookup or a handshake at `address`."""
+        """Start the time limit for a step of a dial: finding the node's address, or the handshake at `address`."""
         connection.begin_step(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
         self._set_wake()
 
@@ -415,7 +436,11 @@ class Channel:
             self._set_wake()
 
     def cancelling(self, now: float) -> list[Connection]:
-        """The connections that have `cancellations` to send. Unlike calls, these also go to a draining connection."""
+        """Queue a record for each cancelled read, and return the connections with such `cancellations` to send.
+
+        Unlike calls, these records also go to a draining connection. A node is suspected if it has been silent while
+        several reads were cancelled.
+        """
         has_cancellations = self.current is not None and self.current.cancellations
         if not (self._cancelled or self._draining or has_cancellations):
             return []
@@ -530,7 +555,11 @@ class Channel:
             self._call_failed(connection, call, error, now)
 
     def _other_reply(self, connection: Connection, id: int, status: int, payload: bytes, now: float) -> None:
-        """Process a reply that belongs to no pending call. Raises DecodeError."""
+        """Process a reply that belongs to no pending call. Raises DecodeError.
+
+        It is either the node's notice that it stops, or the response to a request of the channel itself: Hello, the
+        login, SessionOpen, MemberList or Status. Any other is late, and is dropped.
+        """
         if id == 0:  # the node is about to stop, but still responds to pending calls
             self._suspect(connection, now, payload.decode("utf-8", "replace") or "is stopping", move=False)
         elif id == connection.hello_id and connection.phase is Phase.HELLO_SENT:
@@ -552,10 +581,11 @@ class Channel:
     # ---- GOAWAY
 
     def _going_away(self, connection: Connection, snapshots: bytes, now: float) -> None:
-        """Handle GOAWAY: drain the connection, and let its streams and `snapshots` go on. Raises struct.error.
+        """Handle GOAWAY: drain the connection, but let its streams and snapshots go on. Raises struct.error.
 
-        The server may be stopping, so another endpoint is preferred. But it may as well be a proxy that limits the age
-        of its connections, so the only endpoint gets no backoff.
+        `snapshots` has the packed IDs of the snapshots that are still open there. The server may be stopping, so the
+        endpoint counts as failed if another one is usable. Otherwise it is dialed again without a backoff, because it
+        may as well be a proxy that limits the age of its connections.
         """
         if connection is self.current and connection.phase is Phase.READY:
             if self.endpoints.others(connection.endpoint, now):
@@ -582,6 +612,7 @@ class Channel:
     # ---- Hello
 
     def _hello_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
+        """Handle the first response to Hello: make the connection ready and note the node's features, or drop it."""
         try:
             hello = read_hello(connection, status, payload, self.cluster)
         except DecodeError:
@@ -618,6 +649,11 @@ class Channel:
     # ---- the login
 
     def _login_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
+        """Handle the response to a login. After a success, the waiting calls can be sent.
+
+        If the user is refused, they all fail. After a rate limit they keep waiting, and after any other error the node
+        is suspected.
+        """
         assert self.login is not None
         connection.ready_at = now
         self.discovery.wants_login = False
@@ -656,6 +692,7 @@ class Channel:
     # ---- the session
 
     def _open_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
+        """Handle the response to SessionOpen: send the writes that have waited for it, or handle its error."""
         connection.open_id = 0
         connection.ready_at = now
         if status:
@@ -698,9 +735,10 @@ class Channel:
         self._set_wake()
 
     def _suspect(self, connection: Connection, now: float, cause: str | KvorumError, *, move: bool = True) -> None:
-        """Record that a connected node does not serve, and send new calls to another node, if there may be one.
+        """Record that the connected node does not serve, and drain its connection so that new calls go to another node.
 
-        With `move`, the pending calls that are safe to repeat go there too.
+        The connection stays current if no other node can be reached now. With `move`, the pending calls that need a
+        leader and are safe to repeat go to the next node too.
         """
         if connection is not self.current or connection.phase is not Phase.READY:
             return
@@ -729,14 +767,20 @@ class Channel:
     def _failed(
         self, connection: Connection, now: float, reason: str, refusal: KvorumError | None = None, again: bool = False
     ) -> None:
-        """Record the failure for the connection's endpoint, and for its member's own address."""
+        """Record a failure of the connection's endpoint, and of the address that the same member advertises.
+
+        So the next dial avoids that member under both addresses. For the arguments, see Endpoints.failed().
+        """
         for address in connection.advertised:
             if address != connection.endpoint and address in self.endpoints:
                 self.endpoints.failed(address, now, reason)
         self.endpoints.failed(connection.endpoint, now, reason, refusal, again=again, timed_out=connection.timed_out)
 
     def _send_again(self, calls: list[Call]) -> None:
-        """Queue calls whose last attempt has no known outcome."""
+        """Put calls whose last attempt has no known outcome at the front of the outbox.
+
+        Writes are marked `in_doubt`, because they may have been applied.
+        """
         for call in calls:
             if call.session:
                 call.in_doubt = True

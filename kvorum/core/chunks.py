@@ -1,5 +1,8 @@
-"""Joins the chunks of a large batch, and the parts of a large reply (docs/internals/protocol.md, "Chunks" and "Parts").
-Pure."""
+"""Joins large messages that a node has split (docs/internals/protocol.md, "Chunks" and "Parts").
+
+A *batch* is one message with any number of replies. A large batch comes in consecutive *chunks*, so that heartbeats can
+pass between them. A single large reply comes in *parts*, so that other replies can pass between them. Pure.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +27,9 @@ class Chunks:
         self._size = 0
 
     def join(self, frame: bytes) -> bytes:
-        """The batch that this frame is or completes. While more chunks follow it is empty, which channels take as a
-        sign of life.
+        """Return the whole batch for a received frame: the frame itself or, for a last chunk, the joined chunks.
+
+        Returns b"" while more chunks follow. The client takes an empty batch as a sign that the node is alive.
 
         Raises:
           BrokenChunks: the frame is a malformed chunk, interrupts a batch, or makes it too large.
@@ -57,7 +61,9 @@ class Parts:
         self._replies: dict[int, tuple[int, list[bytes | memoryview]]] = {}  # by ID: the missing bytes, and the pieces
 
     def join(self, batch: bytes) -> bytes:
-        """The batch itself or, if it is a part, the reply that it completes. Empty while more parts follow.
+        """Take a received batch, and return it unchanged unless it is a part.
+
+        A part is stored. The result is then the whole reply if this was its last part, and otherwise b"".
 
         Raises:
           BrokenChunks: the part is malformed, or its reply is too large.

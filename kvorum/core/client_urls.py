@@ -44,7 +44,10 @@ class GrpcOptions(NamedTuple):
 
 
 class Chosen(str):
-    """An endpoint whose protocols are decided. A client that is given one does not decide again."""
+    """An endpoint for which kvorum.core.protocols has already decided which protocols may be tried.
+
+    A client that is given one uses it as it is, and does not parse it again.
+    """
 
 
 class NativeOnly(Chosen):
@@ -56,7 +59,8 @@ class ClientUrl(Chosen):
 
     options: GrpcOptions
     reached: str
-    """The IP address of the latest connection. Watches and renewals start there, at the member of the calls."""
+    """The IP address that the latest connection has reached. The separate connections for watches and lease renewals
+    try it first, so that they use the same member as the calls."""
     is_shared: bool
     """Whether the host name resolved to the addresses of several hosts at the latest dial."""
 
@@ -72,11 +76,12 @@ class ClientUrl(Chosen):
 
 
 class NativeFirst(Chosen):
-    """An endpoint of kvorum.core.endpoints.parse(), and the URL to use if it leads to no native port."""
+    """An endpoint that is dialed with kvorum's native protocol first, and by gRPC at `url` if that fails."""
 
     url: ClientUrl
     may_look_up: bool
-    """Whether the client may move to the native port that the endpoint names, if it is a client port."""
+    """Whether the client may ask the endpoint for the node's native port and use that, if the endpoint turns out to be
+    a port for etcd's clients. False if the user's TLS settings would then go unused."""
     is_native: bool | None
     """Whether the native protocol (True) or gRPC (False) has worked, or None while neither has. All clients that share
     this object stay with that protocol."""

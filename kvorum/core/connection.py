@@ -1,4 +1,8 @@
-"""One of a channel's connections to a node. Its phases are drawn in kvorum.core.channel."""
+"""One of a client's connections for calls. Its phases are drawn in kvorum.core.channel.
+
+Over gRPC, kvorum._connections.grpc plays the node's part. It reports events that the native protocol lacks as replies
+with the special statuses below. Hello is the first call on each connection.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +17,8 @@ from kvorum.wire import Kind, encode
 UNPROCESSED = 0x100
 """The status of a reply from kvorum._connections.grpc: the server has not seen the request. No gRPC code is as high."""
 GOING_AWAY = 0x101
-"""The status of a reply with ID 0 from kvorum._connections.grpc: the connection takes no new calls, but completes the
-others. The payload lists its open snapshots, and the record comes again when one of them ends."""
+"""The status of a reply with ID 0 that reports HTTP/2's GOAWAY: the connection takes no new calls, but completes the
+pending ones. The payload lists the IDs of its open snapshots, and the reply is repeated when one of them ends."""
 HANDSHAKE_REFUSED = 0x102
 """The status of Hello from kvorum._connections.grpc: the two ends disagree about TLS or the protocol."""
 NOT_KVORUM = 0x103
@@ -32,7 +36,8 @@ class Phase(IntEnum):
 
 
 class Identity(NamedTuple):
-    """The IDs of the node that a lookup or a referral has named. A field is None if it is unknown."""
+    """The IDs of the node that the client expects at an address, because another port of that node has named the
+    address. A field is None if it is unknown."""
 
     member_id: int
     cluster_id: int | None = None
@@ -102,7 +107,10 @@ class Connection(Dial):
         self.token: bytes | None = b""  # the token last sent on this connection; None if unknown
 
     def give_up(self, id: int) -> None:
-        """Stop waiting for a pending call. The node is told to drop a read; a stream is closed by its reader."""
+        """Remove a pending call that has timed out or is no longer wanted here, and count it in `timeouts`.
+
+        For a read, a cancellation is queued for the node. A streamed range gets none, because its reader closes it.
+        """
         call = self.pending.pop(id)
         if self.cancels and call.idempotent and call.stream is None:
             self.cancellations.append(encode(call.method, Kind.STREAM_CLOSE, 0, id, b""))

@@ -24,7 +24,7 @@ class Dial:
         self.begin_step(endpoint, now, limit_seconds)
 
     def begin_step(self, address: str, now: float, limit_seconds: float) -> None:
-        """Start the limit of a lookup or a handshake at `address`."""
+        """Start the time limit of a step at `address`: name resolution, the native port's lookup, or the handshake."""
         self._is_grpc = isinstance(address, ClientUrl)
         self.dialed_at = now
         self._allow(now, limit_seconds)

@@ -55,7 +55,11 @@ class Discovery:
             connection.hello_due = True
 
     def learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
-        """Add the members in a response to Hello. A response over gRPC names no native port, and is ignored."""
+        """Add the members in a response to Hello to the endpoints. If it lists several, forget the former members too.
+
+        A list of one member may be incomplete, so during a refresh MemberList is requested to confirm it. A response
+        over gRPC names no native port, and is ignored.
+        """
         if not any(member.native for member in hello.members):
             return
         self.refresh_at = min(self.refresh_at, now + REFRESH_SECONDS)
@@ -68,7 +72,10 @@ class Discovery:
         self._is_refreshing = False
 
     def _has_discovered(self, connection: Connection) -> bool:
-        """Whether a discovered endpoint of another member is known, which a list of one member would remove."""
+        """Whether the endpoints include one that the user has not given and that is not the connected member's.
+
+        Accepting a list of one member would remove that endpoint.
+        """
         return bool(set(self._endpoints) - {*self._endpoints.given(), connection.endpoint, *connection.advertised})
 
     def confirm(self, connection: Connection, status: int, payload: bytes) -> None:

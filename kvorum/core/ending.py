@@ -10,14 +10,20 @@ from typing import ClassVar
 
 
 class ClientClosed(RuntimeError):
-    """Raised by a call on a closed client. A cleanup ignores it, because the client's leases expire."""
+    """Raised by a call on a closed client.
+
+    Code that releases a lease or a lock ignores it, because a closed client's leases expire anyway.
+    """
 
     def __init__(self, message: str = "this client is closed") -> None:
         super().__init__(message)
 
 
 class Ending:
-    """The end of a lease or a lock, which is either lost or given up. The first report decides which."""
+    """The end of a lease or a lock, which is either lost or given up by its holder.
+
+    The first call of lose() or give_up() decides which, and calls the listeners.
+    """
 
     process: ClassVar[object] = object()
     """A sentinel that identifies the running process. kvorum/_waiting.py replaces it in a forked child."""
@@ -52,7 +58,10 @@ class Ending:
         self._report(lost=False)
 
     def listen(self, listener: Callable[[], object]) -> None:
-        """Call `listener` once, in the thread that reports the end, or now if that has happened. It must not wait."""
+        """Call `listener` once, in the thread that reports the end, or now if that has happened.
+
+        The listener must not block.
+        """
         self._listeners[listener] = None
         if self._reports:
             self._call_listeners()

@@ -40,7 +40,7 @@ BACKOFF_MAX = 1.0
 REDIAL_SECONDS = 0.3
 """The shortest time limit for a step of a dial."""
 DIAL_MARGIN = 1.25
-"""The least time limit for a step of a dial, as a multiple of the duration of the quickest dial so far."""
+"""The factor by which the time limit for a step of a dial must exceed the duration of the quickest dial so far."""
 LEARNER = "rpc not supported for learner"
 """The end of the error text with which an etcd learner refuses a call. Its code and prefix depend on the release."""
 
@@ -195,7 +195,11 @@ class Endpoints:
         return None
 
     def step_seconds(self, address: str, longest: float) -> float:
-        """The time limit for a step of a dial at `address` (kvorum.core.dial). `longest` is the dial timeout."""
+        """The time limit for one step of a dial at `address`, such as the handshake. `longest` is the dial timeout.
+
+        With several endpoints, the limit starts short, so that a dead one is soon passed over, and grows with the time
+        lost in dials. A gRPC URL gets the short limit only after a connection has timed out.
+        """
         if len(self._list) == 1 or (isinstance(address, ClientUrl) and not self._has_timed_out):
             return longest
         return min(longest, max(REDIAL_SECONDS, DIAL_MARGIN * self._quickest_seconds, self.lost_seconds / 2))
@@ -213,7 +217,10 @@ class Endpoints:
         return any(e.address != address and e.retry_at <= now for e in self._list)
 
     def passes_over(self, address: str, error: KvorumError) -> bool:
-        """Whether the error is from a learner, which has executed nothing, and the next dial may reach a voter."""
+        """Whether a request that `address` has refused with `error` should be sent to another member.
+
+        It should if the error is from an etcd learner, which has executed nothing, and a new dial may reach a voter.
+        """
         if not error.text.endswith(LEARNER):
             return False
         url = url_of(address)
@@ -223,7 +230,10 @@ class Endpoints:
         return any(not e.reason.endswith(LEARNER) for e in others)
 
     def succeeded(self, address: str, dial_seconds: float = 0.0) -> None:
-        """Record that a node has responded, `dial_seconds` after the start of the handshake."""
+        """Record that a node has responded, `dial_seconds` after the start of the handshake.
+
+        This clears the endpoint's failures and its backoff, and marks it as proven.
+        """
         endpoint = self._find(address)
         endpoint.failures = 0
         endpoint.retry_at = 0.0
@@ -236,10 +246,10 @@ class Endpoints:
         self._has_timed_out = False
 
     def recovered(self) -> None:
-        """Record that the reconnect is over, which resets the time limits of dials.
+        """Record that the cluster serves the client again, so that the next reconnect starts with short time limits.
 
-        A response to Hello is not enough for that: a near member without a leader would keep the dials of the distant
-        ones short for ever.
+        A mere response to Hello, the first call on a connection, must not count. A nearby member without a leader would
+        then keep resetting the limits, and they would never grow enough to reach the distant members.
         """
         self.lost_seconds = 0.0
 
@@ -257,11 +267,12 @@ class Endpoints:
         again: bool = False,
         timed_out: bool = False,
     ) -> None:
-        """Record a failure, start the backoff, and choose the next endpoint.
+        """Record a failure, start the endpoint's backoff, and choose the next endpoint.
 
         Args:
-          refusal: set if it is permanent (wrong version or cluster).
-          again: the endpoint has worked until now, and a new connection may lead to another member.
+          refusal: the error, if the node will never accept this client (wrong version or cluster).
+          again: dial the same endpoint again at once, because it has worked until now and may be a load balancer.
+            Ignored if it has failed within the last BACKOFF_MAX, or has timed out while another one has not failed.
           timed_out: the connection has ended because the other end was silent.
         """
         endpoint = self._find(address)
@@ -282,11 +293,14 @@ class Endpoints:
         self._find(address).note = text
 
     def observe(self, address: str, symptom: str) -> None:
-        """Record what is wrong with a dial in progress. reasons() includes it as long as nothing else is known."""
+        """Record what is wrong with a dial in progress. reasons() shows it if the endpoint has no recorded failure."""
         self._find(address).symptom = symptom
 
     def _successor(self, failed: _Endpoint, now: float) -> _Endpoint:
-        """The endpoint to try after `failed`, by the rules in the module's docstring."""
+        """The endpoint to try after `failed`: one without failures, or else the one that failed longest ago.
+
+        If `failed` is not proven, the choice is among the proven endpoints that are usable now, if there are any.
+        """
         proven = [] if failed.proven else [other for other in self._list if other.proven and other.retry_at <= now]
         candidates = proven or self._list
         fresh = [other for other in candidates if not other.failures]

@@ -1,4 +1,4 @@
-"""Hello, the first call on each connection. Pure."""
+"""Hello, the first call on each connection. Its response identifies the node, and lists the cluster's members. Pure."""
 
 from __future__ import annotations
 
@@ -60,9 +60,10 @@ def identity_of(hello: pb.HelloResponse) -> Identity:
 
 
 def is_other_node(expected: Identity | None, hello: pb.HelloResponse) -> bool:
-    """Whether the response to Hello is from another node than the expected one.
+    """Whether the response to Hello is from another node than the expected one. False if none is expected.
 
-    The instance ID is compared too, because two clusters with equal settings have equal cluster and member IDs.
+    The instance ID, which a node draws at random when it starts, is compared too, because two clusters with equal
+    settings have equal cluster and member IDs.
     """
     if expected is None:
         return False

@@ -37,7 +37,11 @@ class KeptLease(Protocol):
 
 
 class Keeper(Protocol):
-    """The part of either client's LeaseKeeper that recipes use. No method waits. See kvorum.sync.renewer."""
+    """The part of either client's LeaseKeeper that recipes use. No method waits.
+
+    guard() reports the deletion of a key as a loss, and finish() repeats a request until it succeeds, both in the
+    background (kvorum.sync.renewer). on_loss() registers a callback for the loss of a lease or a lock.
+    """
 
     prefix: bytes
     """The prefix of the client's namespace. The methods take whole keys, which include it."""

@@ -45,10 +45,11 @@ class HeldLease:
 def grant(
     ttl: int, lease_id: int | None, timeout: float | None, monotonic: Callable[[], float]
 ) -> Generator[Request[Any], Any, HeldLease]:
-    """The calls that grant a lease with at least half of its TTL left. Send each, and pass its response in.
+    """Yield the requests that grant a lease, and return the lease once at least half of its TTL is certainly left.
 
-    After a late response, the lease may have been granted at any time since the call began. So it is renewed first, and
-    granted again if it has expired. `timeout` is for all calls together.
+    The caller sends each request, and passes the response to the generator's send(). After a late response, the lease
+    may have been granted at any time since the call began. So it is renewed first, and granted again if it has expired.
+    `timeout` is for all calls together. Raises Unavailable after GRANT_CALLS_MAX late responses.
     """
     granted_id = 0
     began = monotonic()
@@ -67,7 +68,10 @@ def grant(
 
 
 class Cleanup(NamedTuple):
-    """A request that is repeated while `needed()` is true, until `done()` accepts its response or error."""
+    """A request that is repeated in the background, such as the release of a lock after the first attempt has failed.
+
+    It is sent as long as `needed()` is true, until `done()` returns True for its response or error.
+    """
 
     request: Request[Any]
     done: Callable[[Any], bool]
@@ -96,7 +100,7 @@ class KeepAlives:
         return lease
 
     def add(self, lease: HeldLease) -> HeldLease | None:
-        """Keep a lease alive. Returns the one with the same ID that it replaces."""
+        """Keep a lease alive. Returns the lease with the same ID that it replaces, or None."""
         earlier = self._held.get(lease.id)
         self._held[lease.id] = lease
         return earlier
@@ -107,7 +111,7 @@ class KeepAlives:
             del self._held[lease.id]
 
     def due(self, now: float) -> list[Renewal]:
-        """The renewals to be sent now, in one batch."""
+        """Return the renewals to be sent now, and mark their leases as renewing until answered() or failed()."""
         renewals = []
         for lease in self._held.values():
             if not lease.renewing and lease.renew_at <= now:

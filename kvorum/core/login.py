@@ -26,8 +26,8 @@ from kvorum.wire import Kind, Method, encode
 NEVER = float("inf")
 TOKEN_SLOT = 1
 LOGIN_SECONDS = 5.0
-"""The timeout of the first login attempt, after which the node is suspected. A node checks passwords sequentially, at
-about 0.1 s each."""
+"""The timeout of the first login attempt, after which the client tries another node. It is long because a node checks
+passwords sequentially, at about 0.1 s each."""
 LOGIN_SECONDS_MAX = 60.0
 """The longest login timeout. The timeout doubles until a login succeeds, because all nodes may be much slower."""
 RETRY_SECONDS = 0.25
@@ -83,7 +83,7 @@ class Login:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether a node has yet to respond to a login: the present one, or one that has timed out."""
+        """Whether a login is in flight, or an attempt has timed out and none has succeeded since."""
         return self.state is State.SENT or self._timeout > LOGIN_SECONDS
 
     def adopt(self, other: Login) -> None:
@@ -94,7 +94,10 @@ class Login:
             self.due_at = NEVER
 
     def tick(self, now: float) -> bool:
-        """Start a login if one is due; called while calls are waiting. Returns whether the last attempt timed out."""
+        """Start a login if one is due. Returns whether the previous attempt has timed out, which doubles the timeout.
+
+        The client calls this while calls wait for a token.
+        """
         if self.state is State.DONE or now < self.due_at:
             return False
         silent = self.state is State.SENT
@@ -105,7 +108,7 @@ class Login:
         return silent
 
     def record(self, id: int) -> bytes:
-        """The login request with this ID, to be sent in its own batch. Empty if no login is due."""
+        """Mark a wanted login as sent, and return its encoded request with this ID. Empty if no login is wanted."""
         if self.state is not State.WANTED:
             return b""
         self.state = State.SENT
@@ -168,10 +171,11 @@ def renews(error: KvorumError, token: bytes) -> bool:
 
 
 def needs_login(error: KvorumError, token: bytes) -> bool:
-    """Whether a new login is needed after an error for which renews() holds. Otherwise `token` can be used again.
+    """Whether `token` must be replaced after an error for which renews() holds. If not, the request is just repeated.
 
-    Unlike a JWT, a simple token contains no revision of the users, so the request has only coincided with a change. A
-    login could even hang: etcd repeats the password check until no user changes during it.
+    The only exception is AuthOldRevision with one of etcd's simple tokens. Unlike a JWT, such a token contains no auth
+    revision, so it is still valid: a user or a role has merely changed during the request. A login could even hang
+    then, because etcd repeats the password check until no user changes during it.
     """
     return not (isinstance(error, errors.AuthOldRevision) and _SIMPLE_TOKEN.fullmatch(token))
 

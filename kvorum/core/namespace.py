@@ -67,8 +67,10 @@ class Namespace:
     def range(self, key: bytes, end: bytes) -> tuple[bytes, bytes]:
         """Translate a key and a range end of the namespace into those of the whole keyspace.
 
-        A single empty key stays empty, so that it is refused as without a namespace. A range from one zero byte starts
-        at the namespace's first key, which is the empty one, unless it is the range of that byte as a prefix.
+        Both get the prefix, with three exceptions. A single empty key stays empty, so that it is refused as without a
+        namespace. An end of one zero byte, etcd's "no upper bound", becomes the end of the namespace. A start of one
+        zero byte, etcd's "from the first key", becomes the prefix itself, unless the end is the byte 1: that range
+        means the keys that begin with a zero byte.
         """
         if not end:
             return key and self.prefix + key, b""

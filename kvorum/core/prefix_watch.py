@@ -13,7 +13,7 @@ __all__: list[str] = []
 
 
 def set_prefix(options: WatchOptions, prefix: Key) -> bytes:
-    """Set `range_end` in `options` for the prefix, and return the start key. Warns if it had a different value."""
+    """Set `range_end` in `options` for the prefix, and return the start key. Warns if another end was given."""
     key, end = prefix_range(prefix)
     given = options.get("range_end")
     if given and to_bytes(given) != end:

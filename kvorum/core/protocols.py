@@ -32,7 +32,7 @@ NO_TLS = "kvorum's own protocol has CURVE instead of TLS: use a client URL, or -
 
 
 def is_native(text: str) -> bool:
-    """Whether the form of an endpoint shows that it is no client port."""
+    """Whether an endpoint is evidently for the native protocol: by the scheme tcp or ipc, or by the port 2381."""
     return text.startswith(("tcp://", "ipc://")) or ("://" not in text and text.endswith(f":{DEFAULT_PORT}"))
 
 
@@ -51,7 +51,10 @@ class ProtocolRule:
     """Whether the default endpoint is used, because the user has named none."""
 
     def choose(self, text: str, member_id: int = 0) -> str:
-        """The endpoint for a channel. With a `member_id`, `text` is a load balancer in front of that member.
+        """Turn `text` into an endpoint whose type tells which protocols may be tried, by the table above.
+
+        A ClientUrl uses gRPC, a NativeFirst may use either protocol, and any other string is native. With a
+        `member_id`, `text` is a load balancer in front of that member.
 
         Raises:
           ValueError: the text is malformed, or is a native endpoint although TLS is required.

@@ -1,7 +1,8 @@
 """Joins the publications that have waited for a client, so that a client that is behind does less work for each event.
 
-A publication is a head and an encoded WatchResponse. Concatenated, two responses decode as one that has the events of
-both and the second one's header. `first` is the revision after the previous event, so no event is in two of them. Pure.
+A *publication* is a message in which a node broadcasts the events of a watched range, its *topic*. It is a HEAD and an
+encoded WatchResponse. Concatenated, two responses decode as one that has the events of both and the second one's
+header. A head's first revision is the one after the previous event, so no event is in two publications. Pure.
 """
 
 from __future__ import annotations

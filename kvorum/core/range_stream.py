@@ -25,10 +25,10 @@ WINDOW_PARTS = 8
 """The number of parts that a node may send ahead of the reader. A part is half a MiB, so this is 4 MiB; more if a
 single key is larger than a part."""
 SUSPENDED = b"\0"
-"""The first byte of a message that suspends a stream. No part begins with it.
+"""The first byte of a message that tells the client to open a stream again, from a later key. No part begins with it.
 
-kvorum._connections.grpc sends it, followed by Stream.bookmark, if an etcd without RangeStream refuses the token between
-two pages. The call for the next part then opens the stream again.
+At an etcd without RangeStream, kvorum._connections.grpc reads the range in pages. If the auth token is refused between
+two pages, it sends this byte and the encoded Stream.bookmark. The call for the next part then reopens the stream.
 """
 _PARTS = struct.Struct("<I")
 
@@ -48,7 +48,8 @@ class Stream:
         self.ended = False
         """Whether the reader has reached the end. The Call that found the end has no part."""
         self.bookmark: pb.RangeResponse | None = None
-        """Where a suspended stream continues: the next key, with the header and the count of the whole range."""
+        """Where the range continues after a SUSPENDED message, or None without one. The only key in `kvs` is the next
+        to read. `header` and `count` are those of the whole range."""
 
     def suspend(self, message: bytes) -> None:
         bookmark = pb.RangeResponse.FromString(message.removeprefix(SUSPENDED))
@@ -58,7 +59,7 @@ class Stream:
         self.bookmark = bookmark
 
     def remaining(self, original: bytes) -> bytes:
-        """The request for what has not arrived yet."""
+        """The encoded RangeRequest that opens the stream: `original`, or after a suspension the rest of its range."""
         if self.bookmark is None:
             return original
         request = pb.RangeRequest.FromString(original)
@@ -91,7 +92,10 @@ class Streams:
         return self._open.get(id)
 
     def opened(self, stream: Stream, id: int) -> bytes:
-        """Register a stream that is being opened. Returns the first grant, which is sent right after stream-open."""
+        """Register a stream that is being opened. Returns the record that lets the node send the first WINDOW_PARTS.
+
+        The caller sends it right after stream-open.
+        """
         self._open[id] = stream
         stream.id = id
         return _record(id, Kind.STREAM_RESUME, _PARTS.pack(WINDOW_PARTS))
@@ -100,7 +104,10 @@ class Streams:
         return list(self._open.values())
 
     def abandon(self) -> list[bytes]:
-        """Take the records that close all streams at the node, because the client leaves their connection."""
+        """Return the unsent `controls` and a stream-close for each open stream, when the client leaves the node.
+
+        `controls` is emptied, but the streams stay registered.
+        """
         unsent = self.controls
         self.controls = []
         return unsent + [_record(id, Kind.STREAM_CLOSE, b"") for id in self._open]

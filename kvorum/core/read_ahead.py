@@ -57,7 +57,11 @@ class ReadAhead:
         return self._reader.total_bytes - self._reader.bytes
 
     def requests(self, now: float) -> Iterator[Request[pb.SnapshotResponse]]:
-        """The requests to send now."""
+        """Yield the requests to send now, and record them as in flight.
+
+        They fill the window. If nothing was requested for HOLD_SECONDS while chunks are in flight, one more request
+        only tells the node to keep the snapshot open.
+        """
         if self._window is None or not self._chunk_bytes:
             return
         missing = math.ceil(self._left / self._chunk_bytes) - len(self._early)
@@ -76,7 +80,8 @@ class ReadAhead:
     def received(self, response: pb.SnapshotResponse, since: float, now: float) -> Iterator[bytes]:
         """Process the response to the oldest request, and yield the chunks that are next in order. They can be empty.
 
-        `since` is when the client began to wait for it. Raises what SnapshotReader.read() raises.
+        `since` is when the client began to wait for the response. The window's size adapts to the response time. Raises
+        Unavailable if the chunks do not fit together, and what SnapshotReader.read() raises.
         """
         sent = self._in_flight.popleft() if self._in_flight else None
         if self._window is None and response.window > 1 and not self._is_shared:

@@ -19,7 +19,11 @@ INTERRUPTED = "an exception has interrupted the client"
 
 
 def carry_over(calls: Iterable[Call], session: Session, backlog: Backlog) -> None:
-    """Put each call into an empty backlog, as waiting or as finished, and its session's writes into `session`."""
+    """Put each call into an empty backlog, and rebuild the session's list of unfinished writes.
+
+    A call waits to be sent if it was never sent, is a read, or is a write in a session. A streamed range that has
+    begun, and any other write, ends with an error. Finished calls stay finished.
+    """
     session.writes.clear()
     for call in sorted(calls, key=lambda call: (not call.id, call.id)):
         if call.finished:

@@ -49,7 +49,10 @@ class Remainder:
         return self.streams[stream.id] is stream
 
     def set_snapshots(self, payload: bytes) -> None:
-        """Take the open snapshots from a GOING_AWAY record, and send their queued calls. Raises struct.error."""
+        """Record which snapshots are still open on this connection, and send their calls that wait in the outbox.
+
+        `payload` has their packed IDs, from a GOING_AWAY reply. Raises struct.error if it is malformed.
+        """
         self._snapshots = {id for (id,) in SNAPSHOT_ID.iter_unpack(payload)}
         outbox = self._backlog.outbox
         for call in [call for call in outbox if call.method == Method.SNAPSHOT]:
@@ -57,7 +60,7 @@ class Remainder:
                 outbox.remove(call)
 
     def send_if_own(self, call: Call) -> bool:
-        """Send a call of the method Snapshot, if it continues a snapshot of this connection."""
+        """If a Snapshot call continues a snapshot that is open on this connection, queue it here and return True."""
         try:
             if pb.SnapshotRequest.FromString(call.payload).snapshot not in self._snapshots:
                 return False
@@ -69,6 +72,9 @@ class Remainder:
         return True
 
     def release_controls(self) -> None:
-        """Hand the streams' grants and cancellations to the transport."""
+        """Move the streams' records for flow control and closing to the connection's `cancellations`.
+
+        That list is all that the transport still sends after GOAWAY.
+        """
         self.connection.cancellations += self.streams.controls
         self.streams.controls.clear()

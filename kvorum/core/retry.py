@@ -1,5 +1,9 @@
-"""Decides whether a call that got an error is sent again. For writes in a session, this is the table in
-docs/internals/protocol.md. Pure."""
+"""Decides whether a call that got an error is sent again.
+
+In a *session* the cluster records the result of each write, so a write can be repeated and is still applied once
+(kvorum.core.session). A write is *in doubt* if an earlier attempt may have been applied. The rules for such writes are
+the table in docs/internals/protocol.md. Pure.
+"""
 
 from __future__ import annotations
 
@@ -48,9 +52,10 @@ class RetryPolicy:
             self._backlog.finish(call, error)
 
     def open_failed(self, connection: Connection, error: KvorumError, now: float) -> None:
-        """Retry, release or fail the writes that wait for a SessionOpen that has failed.
+        """Handle a failed SessionOpen, for the writes that wait for it. None has been applied, whatever the error.
 
-        They have not been applied, whatever the error.
+        After a refused token or an outage they are retried, and after a rate limit they fail. After any other error
+        they are sent without a session.
         """
         backlog = self._backlog
         token = connection.token or b""
@@ -72,6 +77,7 @@ class RetryPolicy:
                 backlog.finish(call, error)
 
     def _write_failed(self, call: Call, error: KvorumError, now: float) -> None:
+        """Retry or finish a write in a session, after an error that the session has not recorded as its result."""
         backlog = self._backlog
         if isinstance(error, errors.Ambiguous) and error.code is Code.UNAVAILABLE:
             call.in_doubt = True
@@ -98,11 +104,14 @@ class RetryPolicy:
         return renews(error, token)
 
     def _send_with_new_token(self, refused: bytes, call: Call, error: KvorumError, now: float) -> None:
-        """Log in again and repeat the call. That is safe, because this attempt was not executed.
+        """Repeat a call whose token `refused` was not accepted, after a new login if one is needed.
 
-        The next attempt can meet another change of the users, or outlast its token in a queue, so this goes on until
-        the deadline. A given token cannot be replaced, and UserEmpty can be about the request itself: they get one more
-        attempt, except for a write in doubt, which only a recorded result can settle.
+        That is safe, because this attempt was not executed. The new token can be outdated too by the time it arrives,
+        so the call is repeated until its deadline. But it fails with `error` in two cases:
+
+        - It reads a later part of a streamed range, which cannot be repeated.
+        - It was already repeated, and a login cannot help: the application has supplied the token, or the error is
+          UserEmpty, which can be about the request itself. A write in doubt goes on, to learn its recorded result.
         """
         login = self._login
         is_spent = needs_login(error, refused)
@@ -122,7 +131,7 @@ class RetryPolicy:
 
 
 def _etcd_may_have_applied(call: Call, error: KvorumError) -> bool:
-    """Whether etcd can report this error after it has applied the write, although the error's class denies that."""
+    """Whether etcd may have applied the write despite this error, whose class normally means "not applied"."""
     if call.idempotent or call.stream is not None or call.method == Method.SNAPSHOT:
         return False
     if isinstance(error, errors.NoLeader):  # PromoteMember() waits for a leader again after a lost response

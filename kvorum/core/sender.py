@@ -1,4 +1,8 @@
-"""Builds a channel's batches from its outbox, and takes back those that ZeroMQ did not accept. Pure."""
+"""Builds a channel's batches from its outbox, and takes back those that ZeroMQ did not accept.
+
+A *batch* is one message of *records*. Most are calls. The others set the auth token, control a stream, or name the
+*session* of the following writes, in which the cluster applies each of them once (kvorum.core.session). Pure.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,9 @@ _SESSION_RECORD_BYTES = HEADER.size + SESSION_BYTES_MAX
 
 
 class Sender:
-    """Assigns the IDs, and adds the records for the login, the session and the probe.
+    """Encodes the waiting calls into batches, and gives each its request ID.
+
+    It adds the channel's own requests: Hello, the login, MemberList, SessionOpen, and Status for a slow node.
 
     Args:
       session: None if writes are sent without a session.
@@ -43,7 +49,11 @@ class Sender:
         self._next_id = 0
 
     def next_batch(self, connection: Connection, now: float) -> bytes:
-        """The next batch, or b"" if there is nothing to send."""
+        """Build the next batch, and record its requests as sent. Returns b"" if there is nothing to send.
+
+        The first Hello and a login each go alone, and nothing else is sent until they succeed. Any other batch has, as
+        far as they are due: a new token, stream controls, the channel's own requests, calls, and SessionOpen.
+        """
         if connection.phase is not Phase.READY:
             if connection.phase is not Phase.CONNECTED:
                 return b""
@@ -84,7 +94,11 @@ class Sender:
         return b"".join(parts)
 
     def _add_calls(self, parts: list[bytes], connection: Connection, slot: int, now: float) -> None:
-        """Move calls from the outbox into the batch `parts` until it is full, and register them as pending."""
+        """Move calls from the outbox into the batch `parts` until it is full, and register them as pending.
+
+        Each call gets a new ID, except for a write that is repeated in its session. A new write joins the session.
+        Whenever the session changes from one write to the next, a session record is inserted.
+        """
         outbox = self._backlog.outbox
         pending = connection.pending
         pack = HEADER.pack
@@ -138,9 +152,11 @@ class Sender:
         self._next_id = id
 
     def _may_send(self, call: Call, session: Session, connection: Connection, now: float) -> bool:
-        """Whether to send now, with a new ID, a write whose session has ended or that has none on this connection.
+        """Decide about a write that cannot simply go out in the current session. Returns whether to send it now.
 
-        If not, the write has been held for SessionOpen, scheduled for a retry or finished.
+        Either its session has ended, no session is open, or this node supports none. A write that may already have been
+        applied is never sent: it is retried at a node with sessions, or fails if its session has ended. Any other write
+        joins the current session, is held until one is open, or goes without one if none can be had.
         """
         if call.in_doubt:
             if call.session == session.id:  # this node is of an older release
@@ -192,7 +208,7 @@ class Sender:
         self._backlog.outbox.extendleft(reversed(calls))
 
     def last_batch(self, connection: Connection) -> bytes:
-        """The batch with SessionClose that a closing client sends, or b"".
+        """End the session of a closing client, and return the batch with SessionClose. b"" if none can be sent.
 
         A session with unfinished writes is left to expire, so that they can be applied.
         """

@@ -38,7 +38,10 @@ class Session:
         """The session's writes, in the order of their IDs. Finished writes are removed when they reach the front."""
 
     def acknowledgement(self) -> int:
-        """The lowest ID of an unfinished write, or 0. Amortized O(1): each write is removed once."""
+        """The lowest ID of an unfinished write, or 0. It tells the cluster that it may forget the results of lower IDs.
+
+        This also removes the finished writes from the front of `writes`, so it takes amortized O(1).
+        """
         writes = self.writes
         while writes:
             first = writes[0]
@@ -67,7 +70,10 @@ class Session:
 
 
 def ambiguous(error: KvorumError) -> KvorumError:
-    """The Ambiguous error for a write in doubt that ends with `error`, which is only about the last attempt."""
+    """The Ambiguous error with which a write in doubt ends, after its last attempt has failed with `error`.
+
+    `error` itself could suggest that the write was not applied, although an earlier attempt may have been.
+    """
     if isinstance(error, errors.Ambiguous):
         return error
     if isinstance(error, errors.SessionNotFound):

@@ -73,7 +73,10 @@ class SnapshotReader:
         return answer.blob
 
     def hold_request(self) -> Request[pb.SnapshotResponse] | None:
-        """The request that keeps an unfinished snapshot during a pause. None if there is nothing to keep."""
+        """The request that keeps the node from discarding the snapshot while no chunk is requested.
+
+        None if the snapshot has not begun or is complete.
+        """
         return _request(pb.SnapshotRequest(snapshot=self._id, hold=True)) if self._id and not self.done else None
 
     def cancel_request(self) -> Request[pb.SnapshotResponse] | None:

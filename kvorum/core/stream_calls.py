@@ -1,4 +1,8 @@
-"""The calls of a channel that read streamed ranges (kvorum.core.range_stream). Pure."""
+"""The calls of a channel that read streamed ranges (kvorum.core.range_stream).
+
+A node sends a large range as a *stream* of *parts*. The reader makes one call for each part. The first call opens the
+stream, and the later ones only wait. Pure.
+"""
 
 from __future__ import annotations
 
@@ -23,8 +27,11 @@ class StreamCalls:
     def received(
         self, connection: Connection | None, head: tuple[int, int, int, int], payload: bytes
     ) -> tuple[Call, KvorumError] | None:
-        """Process a stream record. It is dropped if the client has closed the stream, or has left the connection
-        (None). Returns the waiting call and its error, if the node has failed it.
+        """Buffer a stream's next part or record its end, and finish the call that waits for that, if there is one.
+
+        If the stream fails or has to be reopened while a call waits, that call is not finished: it is returned with its
+        error, and the caller may retry it. `head` is the record's method, kind, status and ID. The record is dropped if
+        the client has closed the stream, or if `connection` is None because the client has left it.
 
         Raises:
           struct.error: a node never sends a record of this method or kind.

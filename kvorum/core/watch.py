@@ -1,4 +1,8 @@
-"""One watch: its request, its progress, and what its reader gets. kvorum.core.watch_channel carries it. Pure."""
+"""One watch: its request, its progress, and what its reader gets. kvorum.core.watch_channel carries it.
+
+`Watch.next` is the first revision that has not been delivered. A node may split a large response into *fragments*. The
+*backlog* is what has been delivered to the application's reader, and not read yet. Pure.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ __all__ = ["WatchOptions"]
 
 BACKLOG_BYTES_MAX = 32 << 20
 RESPONSE_BYTES = 512
-"""What a response counts towards the backlog besides its encoded size: the memory of its objects."""
+"""The bytes that each response adds to a watch's backlog on top of its encoded size, for its Python objects."""
 REFUSED_TOKENS_MAX = 30
 """The number of tokens in a row that may be refused before a watch fails. Each change of any user outdates a JWT, so
 several can be refused. But a watch has no deadline, and must not stay silent for ever at a member that accepts none."""
@@ -136,9 +140,9 @@ class Watch:
         return self.delivered_bytes - self.read_bytes > BACKLOG_BYTES_MAX
 
     def create(self, *, broadcast: bool) -> bytes:
-        """The encoded request that creates the watch from the revision `next`.
+        """The encoded request that creates the watch from the revision `next`. Any buffered fragments are discarded.
 
-        With `broadcast`, it asks for a topic, because the node's broadcasts may be reachable.
+        With `broadcast`, it asks the node to also name the topic on which it publishes these events for all clients.
         """
         self.drop_fragments()
         self.request.broadcast = broadcast and not self.request.progress_notify
@@ -146,7 +150,10 @@ class Watch:
         return pb.WatchRequest(create_request=self.request).SerializeToString()
 
     def survives(self, error: KvorumError, *, can_log_in: bool) -> bool:
-        """Note that a node has refused the watch. Returns whether to create it again, with a valid token."""
+        """Whether to create the watch again after a node has refused it, which only helps for an outdated token.
+
+        This records the refused token. The watch fails if one is refused twice, or REFUSED_TOKENS_MAX in a row.
+        """
         if not can_log_in:  # a certificate or a key names the user
             return isinstance(error, errors.AuthOldRevision)
         if not renews(error, self.token):
@@ -162,13 +169,15 @@ class Watch:
         return len(self._refused_tokens) < REFUSED_TOKENS_MAX
 
     def drop_fragments(self) -> None:
-        """Discard the incomplete revision, because another source will deliver all of it."""
+        """Discard the fragments of an incomplete response. A new stream or a broadcast will repeat their events."""
         self._fragments.clear()
         self._fragment_bytes = 0
 
     def take(self, response: pb.WatchResponse, size: int) -> tuple[WatchResponse, int] | None:
-        """Advance `next` past a response of `size` bytes. Returns what to deliver, and its size with all fragments.
-        None while a revision is incomplete."""
+        """Process a response of `size` bytes, and advance `next`. Returns the response for the reader, and its size.
+
+        A fragment is only buffered, and the result is None. The last one returns the events and the size of all.
+        """
         if response.fragment:
             self._fragments += response.events
             self._fragment_bytes += size
@@ -215,7 +224,7 @@ def without_fragments(create: bytes) -> bytes:
 
 
 def cancel_error(response: pb.WatchResponse) -> KvorumError:
-    """The error for a canceled watch, from the same fields that etcd's clientv3 reads."""
+    """The error for a watch that the server has canceled, from the response's `compact_revision` or `cancel_reason`."""
     error = _reason(response)
     error.response = response
     return error

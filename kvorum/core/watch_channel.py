@@ -109,8 +109,9 @@ class WatchChannel:
         self._has_user = has_user
         self._on_leaderless = on_leaderless
         self.doubts: dict[Watch, int] = {}
-        """The watches that a member has created at a lower revision than they had seen, each with the one it had seen.
-        While there are any, the client must send the read of a check() and call checked()."""
+        """The watches that a member has created at a lower revision than they had already seen, with that seen
+        revision. The member may lag, or the cluster may have been restored. To find out, the client must send the read
+        of check() and pass the outcome to checked()."""
         self._token = b""
         self.opening: list[Connection] = []
         self.closing: list[Connection] = []
@@ -146,9 +147,15 @@ class WatchChannel:
         token: bytes = b"",
         replaces: bytes | None = None,
     ) -> None:
-        """Learn the watch endpoints from a response to Hello, which came over `via`. With `others`, include the other
-        members' endpoints. `token` is the client's auth token, empty without a user. `replaces` is
-        `refused_token` from before the Hello: a token that was refused meanwhile needs another login."""
+        """Take the watch endpoints from a response to Hello, adopt the client's token, and open the waiting watches.
+
+        Args:
+          via: the endpoint that has responded.
+          others: include the endpoints of members that the user has not listed.
+          token: the client's auth token. Empty without a user.
+          replaces: the value of `refused_token` before Hello was sent. If `token` has been refused since then, the
+            watches keep waiting for another login.
+        """
         self._cluster = hello.header.cluster_id or self._calls.cluster or self._cluster
         self._members = self._calls.discovery.members  # it is no newer than this response
         self._routes.learn(hello, via, others)
@@ -163,10 +170,10 @@ class WatchChannel:
         self.wake_at = 0.0
 
     def refuse(self, error: KvorumError) -> None:
-        """End the waiting watches, because Hello is refused for good: the login fails, or the cluster is another.
+        """End the waiting watches with `error`, a permanent refusal such as a wrong password or another cluster.
 
-        A running watch that has only waited for another one's login resumes, because its node may not need a valid
-        token.
+        But a watch that has run before, and waits only because another watch's token was refused, is opened again if
+        there is a connection. Its node may not need a valid token.
         """
         self.refused_token = None
         is_connected = self.current is not None and self.current.phase is Phase.READY
@@ -178,10 +185,10 @@ class WatchChannel:
                 self._fail(watch, error)
 
     def hello_refused(self, error: KvorumError, now: float) -> None:
-        """End the waiting watches after a refused Hello.
+        """End the waiting watches, because the client's Hello was refused with `error`.
 
-        If the handshake was refused, those that have been running wait on, to outlast a rotation of certificates or
-        keys.
+        A failed TLS or CURVE handshake may be due to a rotation of certificates or keys. Then only new watches end at
+        once. Those that have run before end if the refusals go on for a minute (kvorum.core.watch_refusals).
         """
         self._refusals.add(now)
         if self._refusals.are_permanent or not is_from_handshake(error):
@@ -193,6 +200,7 @@ class WatchChannel:
         return Check(dict(self.doubts))
 
     def checked(self, check: Check, outcome: pb.RangeResponse | errors.Refused) -> None:
+        """Settle `doubts` by the outcome of a check's read. A watch ends if the cluster has lost its revision."""
         for watch, error in check.verdicts(outcome).items():
             if error is not None and watch in self.doubts:
                 self._fail(watch, error)
@@ -236,10 +244,10 @@ class WatchChannel:
             self.wake_at = min(self.wake_at, now)
 
     def request_progress(self, now: float) -> None:
-        """Deliver one progress notification for each watch: a response without events.
+        """Request one progress notification for each watch: a response without events.
 
-        A node responds to the request only if the watch is synced. Otherwise the notification comes with
-        the watch's next progress notification or publication.
+        A node responds only if the watch has caught up with the store. Otherwise the reader gets the notification
+        later, with the watch's next progress response or publication.
         """
         for watch in self._watches:
             watch.progress_requested = True
@@ -250,6 +258,12 @@ class WatchChannel:
     # ---- time
 
     def tick(self, now: float) -> None:
+        """Do what is due at `now`.
+
+        - If there are new endpoints, leave a connection that was only used for lack of others.
+        - Dial for waiting watches, drop a silent connection, close an idle one, or send a probe.
+        - Request the progress of all live watches, and return the watches of silent topics to streams.
+        """
         if self._routes.has_new:
             current = self.current
             if current and self._routes.is_last_resort(current.endpoint, now, is_ready=current.phase is Phase.READY):
@@ -330,9 +344,10 @@ class WatchChannel:
             self._ready(connection, now)
 
     def _hello_answered(self, connection: Connection, batch: bytes, now: float) -> None:
-        """Make a connection to a request port ready, or leave it, according to its response to Hello.
+        """Handle the response to Hello, which is sent only to a node's port for calls, and not to its watch port.
 
-        Raises struct.error or DecodeError if the response is malformed.
+        The connection becomes ready if the node serves watches there and belongs to the client's cluster. Otherwise it
+        is dropped. Raises struct.error or DecodeError if the response is malformed.
         """
         _, _, _, status, _ = HEADER.unpack_from(batch)
         if status:
@@ -349,8 +364,10 @@ class WatchChannel:
             self._ready(connection, now)
 
     def _count_refusal(self, connection: Connection, error: KvorumError, now: float) -> None:
-        """End the watches if all endpoints have kept refusing the handshake. The calls do not notice that while their
-        own connection lasts."""
+        """Record a refused TLS or CURVE handshake, and end the waiting watches if all endpoints have refused for long.
+
+        The channel of the calls cannot report this, because it makes no handshake while its own connection lasts.
+        """
         if is_from_handshake(error):
             self._refusals.endpoints.add(connection.endpoint)
         if self._refusals.endpoints.issuperset(self.endpoints):
@@ -434,7 +451,10 @@ class WatchChannel:
     # ---- broadcasts
 
     def published(self, connection: Connection, frame: bytes, now: float) -> None:
-        """Process a publication. A malformed one is dropped: the gap is repaired like any other."""
+        """Deliver a publication to the watches of its topic, and open a stream for each that has missed an earlier one.
+
+        A malformed publication is dropped. The next one then reveals the gap.
+        """
         if connection is not self.current or len(frame) < publications.HEAD.size:
             return
         name, first, last = publications.HEAD.unpack_from(frame)
@@ -500,8 +520,8 @@ class WatchChannel:
     def broadcast_lost(self, connection: Connection) -> None:
         """Return the subscribed watches to streams, because the connection for broadcasts has ended.
 
-        The streams name the topics again. Watches that still have a stream keep it, so an unreachable port is not tried
-        forever.
+        They subscribe again when the node has created them on their new streams. Watches that still have a stream keep
+        it and do not subscribe again, so an unreachable port is not tried forever.
         """
         if connection is self.current:
             self._leave_topics(list(self._topics.values()))
@@ -509,7 +529,7 @@ class WatchChannel:
             self._set_wake()
 
     def _leave_silent_topics(self, now: float) -> None:
-        """Return the watches of silent topics to streams, which name the topics again."""
+        """Unsubscribe from topics that were silent for SILENCE_SECONDS, and return their watches to streams."""
         self._leave_topics([topic for topic in self._topics.values() if now >= topic.published_at + SILENCE_SECONDS])
 
     def _leave_topics(self, topics: Iterable[Topic]) -> None:
@@ -571,7 +591,11 @@ class WatchChannel:
                 self._pause_if_slow(watch)
 
     def _probe_answered(self, connection: Connection, response: pb.WatchResponse, now: float) -> None:
-        """Advance the watches that a progress response covers, and request progress for each of the others."""
+        """Handle a progress response on the probe stream, for the watches that were live when it was requested.
+
+        A watch that the response covers advances to its revision. Progress is requested separately for a watch that it
+        leaves out, or whose reader has asked for a notification.
+        """
         if not (self._is_of_cluster(connection, response.header, now) and connection.probes):
             return
         streams = connection.probes.popleft()
@@ -603,7 +627,10 @@ class WatchChannel:
                     self._on_leaderless(self._routes.member_ids.get(connection.endpoint, 0))
 
     def _wait_for_token(self, watch: Watch, error: KvorumError) -> bool:
-        """If the node ended the watch because of its token, make it wait for a new token and return True."""
+        """If the node has ended the watch because of an outdated token, create it again and return True.
+
+        If that takes a new login, `refused_token` is set, and the watch waits until learn() brings a new token.
+        """
         if not watch.survives(error, can_log_in=self._has_user):
             return False
         self._close(watch)

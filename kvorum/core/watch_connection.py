@@ -1,4 +1,8 @@
-"""A watch channel's connection to a node, and its topics (kvorum.core.watch_channel). Pure."""
+"""A watch channel's connection to a node, and its topics (kvorum.core.watch_channel).
+
+A node *broadcasts* the events of a watched range once for all clients, on a *topic*. A *probe* is a progress request
+that tests whether the node still responds. Pure.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +25,11 @@ class Topic:
 
 
 class Connection(Dial):
-    """The state of a watch channel's link to one node: a socket for streams, to the node's watch port or request port,
-    and one for its broadcasts. Once it is ready, `give_up_at` is the deadline of a probe."""
+    """The state of a client's connection for watches to one node.
+
+    It stands for two sockets: one for the watches' streams, and one for the node's broadcasts. `give_up_at` is first
+    the deadline of the dial, and later that of the response to a probe.
+    """
 
     __slots__ = (
         "answered",

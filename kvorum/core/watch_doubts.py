@@ -32,7 +32,10 @@ class Check(NamedTuple):
         return api.get_response(key, count_only=True, timeout=timeout)
 
     def verdicts(self, outcome: pb.RangeResponse | errors.Refused) -> dict[Watch, KvorumError | None]:
-        """The watches that the read has decided, each with the error that ends it, if any."""
+        """Map each watch that the read has decided to the error that ends it, or to None if it may go on.
+
+        A refused read decides only the first watch, whose key it has read.
+        """
         if isinstance(outcome, errors.Refused):
             return {next(iter(self.seen)): outcome}
         revision = outcome.header.revision

@@ -10,17 +10,18 @@ import math
 
 PATIENCE_SECONDS = 60.0
 GAP_SECONDS = 15.0
-"""The pause after which a refusal begins a new series. A client that is refused asks again about once a second."""
+"""The time without a refusal after which the next one starts the count towards PATIENCE_SECONDS again. A client that is
+refused tries again about once a second."""
 
 
 class Refusals:
-    """The latest series of refused handshakes."""
+    """Tracks for how long handshakes have been refused without a pause. After PATIENCE_SECONDS that is permanent."""
 
     def __init__(self) -> None:
         self._first_at = -math.inf
         self._last_at = -math.inf
         self.endpoints: set[str] = set()
-        """The endpoints that have refused the latest handshake of the watches' own connection."""
+        """The endpoints at which the latest attempt to connect for watches has ended with a refused handshake."""
 
     def add(self, now: float) -> None:
         if now > self._last_at + GAP_SECONDS:

@@ -51,9 +51,11 @@ class Routes:
         self._leaderless: dict[str, float] = {}  # endpoints, and until when each counts as failing
 
     def learn(self, hello: pb.HelloResponse, via: str, others: bool) -> None:
-        """Add the endpoints for watches from a response to Hello, which came over `via`.
+        """Add the endpoints for watches from a response to Hello, which came from the endpoint `via`.
 
-        With `others`, the watch ports of the members that the user has not listed are added too.
+        Over gRPC these are the listed URLs. Otherwise they are the members' watch ports, or `via` itself if it is
+        forwarded, has served watches before, or its member has no usable watch port. With `others`, the watch ports of
+        the members that the user has not listed are added too.
         """
         responder = _responder(hello)
         own_port = _own_watch_port(hello, via)
@@ -73,7 +75,10 @@ class Routes:
         self.has_new |= len(self.endpoints) > known
 
     def follow(self, members: Members) -> None:
-        """Replace the known watch ports by those of `members`. The channel must have no connection."""
+        """Update the endpoints after the members have changed. The channel must have no connection.
+
+        Those of former members are forgotten. The new watch ports are added, unless only request ports are in use.
+        """
         hello, via = members
         watch_ports = self._ports_of(hello, via, others=True)
         if set(self.endpoints) - self.request_ports:
@@ -116,7 +121,10 @@ class Routes:
         return min(longest, FALLBACK_SECONDS) if endpoint in self._fallback else longest
 
     def worked(self, connection: Dial, now: float) -> bool:
-        """Record that a node of this cluster has responded. Returns whether its endpoint counts as working now."""
+        """Record that a node of this cluster has responded. Returns whether its endpoint counts as working now.
+
+        It does not if its member has reported within LEADERLESS_SECONDS that it has no leader.
+        """
         endpoint = connection.endpoint
         self._fallback.pop(endpoint, None)
         if self.is_leaderless(endpoint, now):
@@ -132,7 +140,10 @@ class Routes:
             self._use_request_port(self._fallback.pop(endpoint))
 
     def is_last_resort(self, endpoint: str, now: float, *, is_ready: bool) -> bool:
-        """Whether the endpoint of a connection is tried again only for lack of others."""
+        """Whether a connection to this endpoint should be left once there are new endpoints to try.
+
+        That is so if its member has no leader, or if it is a request port that has failed and is not ready yet.
+        """
         if self.is_leaderless(endpoint, now):
             return True
         return not is_ready and endpoint in self.request_ports and self.endpoints.has_failed(endpoint)
@@ -141,9 +152,9 @@ class Routes:
         return now < self._leaderless.get(endpoint, 0.0)
 
     def found_leaderless(self, endpoint: str, now: float) -> bool:
-        """Record that the endpoint's member has no leader. Returns whether to ask for more endpoints.
+        """Record that the endpoint's member has no leader. Returns whether to send Hello for more endpoints.
 
-        If the next endpoint is likely to work, asking would only delay the move.
+        If the other members are known and none has reported the same, Hello would only delay the move.
         """
         is_first = not any(self.is_leaderless(other, now) for other in self._leaderless)
         self._leaderless[endpoint] = now + LEADERLESS_SECONDS

@@ -32,7 +32,7 @@ class CallbackThread:
         self._jobs.put(job)
 
     def close(self, *, drop: bool) -> None:
-        """End the thread. With `drop`, it omits the waiting functions."""
+        """End the thread, and wait up to CLOSE_SECONDS for that. With `drop`, the queued functions do not run."""
         if drop:
             self._jobs.items.clear()
         self._jobs.put(None)

@@ -395,7 +395,8 @@ class Client(WatchMethods, BrowseMethods):
     def _snapshot_client(self) -> Iterator[Client]:
         """Yield the client for a snapshot's download: a second one at the same node if possible, or else this one.
 
-        Only a second connection may read ahead (kvorum.core.read_ahead).
+        Only a second client requests several chunks at a time, because they would delay this client's other calls. If
+        the node fails the second client, this client leaves that node too.
         """
         node = identity_of(self.hello())
         if isinstance(self._channel.address, ClientUrl):  # gRPC does not read ahead
@@ -544,7 +545,10 @@ class Client(WatchMethods, BrowseMethods):
             return self._watches
 
     def _hello_via(self, timeout: float, refused_token: bytes | None) -> tuple[pb.HelloResponse, str, bytes]:
-        """Send Hello for the watch thread. Returns the response, its endpoint, and the token, renewed if refused."""
+        """Send Hello for the watch thread. Returns the response, the node's address, and the client's auth token.
+
+        If the client's token is `refused_token`, it logs in again first.
+        """
         channel = self._engine.available().channel
         login = channel.login
         if login is not None and refused_token is not None:
@@ -561,7 +565,11 @@ class _AnyClient(Protocol):
 def second_client(
     kind: Callable[..., C], channel: Channel, keys: Keyring, discover: bool, user: str | None, password: str | None
 ) -> Callable[[], C]:
-    """A function that creates a second client, which starts with the member, the keys and the token of the first."""
+    """Return a function that creates another client of the class `kind`, for lease renewals or a snapshot.
+
+    `channel` and `keys` are the first client's. The new client has its own connections, but starts at the same member,
+    with the same CURVE keys and auth token.
+    """
 
     def connect() -> C:
         second = kind(

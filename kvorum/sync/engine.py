@@ -9,8 +9,8 @@ The *I/O lock* determines which thread does the I/O: only its holder touches the
 deque, whose append is atomic, so adding a call needs no lock.
 
 Two rules prevent a lost wake-up:
-- A waiting thread has its bell in `_calls` before it tries for the I/O lock a last time. The holder looks there after
-  it has released the lock. So either the thread gets the lock, or the holder sees the thread and wakes it.
+- A waiting thread puts its call, with a Bell that wakes it, into `_calls` before it tries for the I/O lock a last time.
+  The holder looks there after it has released the lock. So either the thread gets the lock, or the holder wakes it.
 - The holder sets `_sleeping` before it looks into the inbox a last time. A caller looks at `_sleeping` after it has
   added its call. So either the holder sees the call, or the caller sees that the holder sleeps and wakes it.
 
@@ -56,13 +56,16 @@ OVERDUE_SECONDS = 1.0
 waits for the I/O lock."""
 
 Claim = tuple[int, Call]
-"""A thread, and the call for which it wants the I/O lock."""
+"""A thread's ID, and the call for which that thread wants the I/O lock."""
 _NO_CALL = Call(0, b"", 0.0)
-"""The placeholder for the call in a Claim of _pump_if_idle(), which takes the I/O lock without one."""
+"""The dummy call in the Claim of _pump_if_idle(), which takes the I/O lock although it waits for no call."""
 
 
 class Engine:
-    """A channel, its sockets, and the threads that wait for it. `new_channel` is also used for a spare."""
+    """Does the I/O of a synchronous client's calls, in the threads that wait for them.
+
+    `new_channel` creates the state machine for the calls (kvorum.core.channel). It is called again for a spare engine.
+    """
 
     def __init__(self, new_channel: Callable[[], Channel], keys: Keyring) -> None:
         self.channel = new_channel()
@@ -139,7 +142,10 @@ class Engine:
         self._wait(call, None)
 
     def drive(self, timeout: float) -> int:
-        """Send what is queued, and wait up to `timeout` seconds until a call is finished. Returns how many were."""
+        """Send what is queued, and wait up to `timeout` seconds for a call to finish. Returns how many have finished.
+
+        It is 0 if another thread has done the I/O for all that time.
+        """
         if self._pid != os.getpid():
             self.adopt()
         if self._lock and self._holds_lock():
@@ -175,7 +181,10 @@ class Engine:
             idle_engines.discard(self._idle_pump)
 
     def _pump_if_idle(self) -> None:
-        """Pump the channel, unless it has a call. The inbox is left alone, so no callback can run in this thread."""
+        """Do one round of I/O if no call is in flight, so that the channel can refresh its list of members.
+
+        The inbox is left alone, so no callback can run in this thread.
+        """
         claim = (threading.get_ident(), _NO_CALL)
         if self._lock.setdefault(0, claim) is not claim:
             return
@@ -197,7 +206,10 @@ class Engine:
         return claim is not None and claim[0] == threading.get_ident()
 
     def _wait(self, call: Call, inbox: deque[Call] | None) -> None:
-        """Add `call` to the inbox, if that is given, and wait until it is finished. Does the I/O if necessary."""
+        """Add `call` to the inbox, if that is given, and wait until it is finished.
+
+        This thread does the I/O whenever it gets the I/O lock. An exception such as KeyboardInterrupt cancels the call.
+        """
         claim = (threading.get_ident(), call)
         try:
             self._calls[call] = None
@@ -275,7 +287,11 @@ class Engine:
     # ---- with the I/O lock
 
     def _turn(self, readable: list[int] | None = None) -> int:
-        """Submit the inbox, pump the transport and deliver the finished calls. Returns their number. Never waits."""
+        """Do one round of I/O without waiting, and return the number of calls that it has finished.
+
+        It passes the inbox to the channel, sends and receives, and then wakes the threads and runs the callbacks of the
+        finished calls. After close(), it ends all calls and closes the sockets instead of sending.
+        """
         if not self._sound:
             self._start_afresh()
         self._sound = False
@@ -319,7 +335,10 @@ class Engine:
         return done
 
     def _start_afresh(self) -> None:
-        """Open the poller and the transport: for the first call, or after an exception has interrupted a turn."""
+        """Open a new poller and transport, and restart the channel with the calls that it had.
+
+        This happens before the first call, and after an exception has interrupted _turn().
+        """
         old = self._io
         poller = Poller()
         self._io = poller, FallbackTransport(self.channel, poller.watch, poller.unwatch, self._keys)

@@ -1,8 +1,9 @@
-"""Lets the channels of idle synchronous clients follow their clusters' members.
+"""Lets idle synchronous clients keep their lists of cluster members up to date.
 
-A channel repeats Hello now and then (kvorum.core.discovery), but a synchronous client does its I/O only within calls.
-So one thread of the process pumps each engine that has no call in flight. It runs none of the application's code, and
-ends when no engine is left. add() and discard() take no mutex, so they are safe in signal handlers.
+A client asks for the members now and then (kvorum.core.discovery), but its *engine* (kvorum.sync.engine) does I/O only
+within calls. So one thread of the process *pumps* each engine that has no call in flight: it does a round of its I/O.
+The thread runs none of the application's code, and ends when no engine is left. add() and discard() take no mutex, so
+they are safe in signal handlers.
 
 Private (docs/reference/python.md).
 """
@@ -91,16 +92,17 @@ _by_process: dict[int, _IdleEngines] = {}
 
 @atexit.register
 def _stop() -> None:
-    """End the thread before the interpreter freezes it, perhaps with the lock of an engine that a finalizer needs."""
+    """End the thread at exit. The interpreter could otherwise freeze it while it holds an engine's lock, and a
+    finalizer that closes that client would wait for the lock."""
     if engines := _by_process.get(os.getpid()):
         engines.stop()
 
 
 def add(pump: Pump) -> None:
-    """Call a method every ROUND_SECONDS, until it is discarded or its object is collected.
+    """Have the thread call an engine's method every ROUND_SECONDS, until it is discarded or the engine is collected.
 
-    Does nothing with green threads, where one that never ends would keep `gevent.wait()` from returning, nor on a
-    system without signal masks.
+    Does nothing with green threads, where a thread that never ends would keep `gevent.wait()` from returning. Nor does
+    it on a system without signal masks.
     """
     if hasattr(signal, "pthread_sigmask") and not has_green_threads():
         _by_process.setdefault(os.getpid(), _IdleEngines()).add(pump)

@@ -42,7 +42,10 @@ class Lease(LeaseHandle):
             keeper.on_loss(held.ending, lambda: on_lost(self))
 
     def wait_lost(self, timeout: float | None = None) -> bool:
-        """Wait until the lease is lost. Returns False if its renewals are stopped, or after `timeout` seconds."""
+        """Wait until the lease is lost, and return True.
+
+        Returns False after `timeout` seconds, or if the lease is revoked, let_go() is called or the client is closed.
+        """
         _waiting.wait(self._ending, timeout)
         return self.lost
 
@@ -85,7 +88,10 @@ class Lease(LeaseHandle):
 
 
 class BaseKeeper:
-    """A client's access to its renewer. A namespace has a keeper of its own, with the same renewer."""
+    """The base of both clients' LeaseKeeper. It passes work to the Renewer, the thread that keeps leases alive.
+
+    A client of namespace() has a keeper of its own, with its key `prefix`, but shares the Renewer.
+    """
 
     def __init__(self, renewer: Renewer, prefix: bytes) -> None:
         self.renewer = renewer

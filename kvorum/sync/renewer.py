@@ -1,5 +1,7 @@
 """The background work of either client: it renews leases, watches the keys of holders, and finishes failed releases.
 
+A *holder* owns a key on a lease, such as that of a lock. An Ending tells it when the key or the lease is gone.
+
     any thread ──(commands)──▶ the renewer's thread ──▶ a second client, with its own connections
                                         └──(Ending)──▶ waiters, and the application's callbacks in other threads
 
@@ -41,15 +43,16 @@ __all__: list[str] = []
 CALL_SECONDS = 3.0
 """The timeout of the calls other than renewals."""
 EARLY_SECONDS = 0.1
-"""How long before its deadline a lease is reported as lost, so that the news arrives in time."""
+"""How long before its deadline a lease is reported as lost, so that the application knows before it can expire."""
 TURN_SECONDS = 0.02
-"""The shortest interval at which the thread takes new commands, so that many short locks cost few turns."""
+"""How long the thread pauses after it has run commands. New ones accumulate meanwhile, so that many briefly held locks
+cost only a few wake-ups."""
 GUARD_SECONDS = 0.05
-"""The delay before a holder's key is watched, so that a short lock needs no watch. The watch then starts from the
-revision of the grant."""
+"""The delay before guard() watches a key, so that a briefly held lock needs no watch. No deletion is missed, because
+the watch starts right after the revision at which the key was last seen."""
 DENIED_SECONDS = 60.0
-"""The delay before the next attempt to watch a key that the user may not read. That is no error, because a service's
-instance needs only the permission to write."""
+"""The delay before the next attempt to watch a key that the user may not read. That is no error, because a process that
+only registers itself under a key needs no permission to read it."""
 IDLE_SECONDS = 5.0
 RETRY_SECONDS_MIN = 0.05
 RETRY_SECONDS_MAX = 1.0
@@ -64,7 +67,8 @@ class Renewer:
 
     def __init__(self, connect: Callable[[], RenewerClient]) -> None:
         self.orphaned: Callable[[], bool] = lambda: False
-        """Whether the application can no longer use its client. The renewer then closes itself."""
+        """A function that tells whether the application can no longer use its client, as after its event loop was
+        closed. The renewer then closes itself."""
         self._connect = connect
         self._commands: deque[Callable[[], object]] = deque()
         self._bell = Bell()
@@ -96,7 +100,8 @@ class Renewer:
     def guard(self, key: bytes, created: int, seen: int, ending: Ending) -> None:
         """Watch a key, and report its deletion to `ending` as a loss. The key still existed at the revision `seen`.
 
-        `created` is its create revision, or 0 if a later key of that name is as good.
+        If the watch fails, the key is read instead, and also counts as deleted if its create revision is not `created`.
+        With `created` 0, any key of that name counts as the same one.
         """
         self._depend(ending)
         self._post(partial(self._guard_later, GUARD_SECONDS, key, created, seen, ending))
@@ -129,9 +134,10 @@ class Renewer:
             raise ClientClosed()
 
     def _end_all(self, end: Callable[[Ending], None]) -> None:
-        """Report every registered ending with `end`.
+        """Call `end`, which is Ending.lose or Ending.give_up, for each lease and guarded key of this renewer.
 
-        A lease comes before the keys on it, whose holders thus learn of a loss.
+        They end in the order of their registration, so a lease ends before the keys on it. The holder of a lock thus
+        sees its lease end first, and counts the lock as lost.
         """
         for ending in list(self._endings):
             end(ending)
@@ -172,6 +178,7 @@ class Renewer:
                 self._turn()
 
     def _turn(self) -> None:
+        """Report expired leases, run the commands and the due timers, send the due renewals, and wait for more work."""
         if self.orphaned():
             self.close()
             return

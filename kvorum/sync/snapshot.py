@@ -28,7 +28,12 @@ def download(
     *,
     is_shared: bool = False,
 ) -> Generator[bytes, None, None]:
-    """Yield the chunks of a snapshot, which can be empty. `exchange` is the call() of the client that has `engine`."""
+    """Yield the chunks of a snapshot, which can be empty.
+
+    `exchange` sends one request and waits for its response. Requests for later chunks are submitted ahead to `engine`,
+    which belongs to the same client, unless the connection `is_shared` with other calls. `timeout` limits the wait for
+    each response.
+    """
     engine = engine.available()
     ahead = ReadAhead(reader, is_shared=is_shared)
     calls: deque[Call] = deque()

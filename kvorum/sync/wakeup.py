@@ -128,7 +128,10 @@ class Worker:
             self._running.setdefault(0, thread)
 
     def finish(self, timeout: float | None = None) -> bool:
-        """Prevent the start, or wait for the end unless called from that thread. Returns whether it was started."""
+        """Wait up to `timeout` seconds for the thread to end, or prevent its start. Returns whether it had started.
+
+        The thread itself may call this, and then does not wait.
+        """
         thread = self._running.setdefault(0, None)
         if thread is not None and thread is not threading.current_thread():
             thread.join(timeout)

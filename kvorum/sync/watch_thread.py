@@ -52,9 +52,10 @@ class WatchThread:
       discover: watch on any member. False: only on the listed ones, and the one that responds to Hello.
       has_user: the client can log in.
       curve: the client's keys.
-      on_leaderless: see WatchChannel. It is called in this thread.
-      call: sends a read, to find out whether the cluster has gone back. Without it, that goes unnoticed.
-      calls: see WatchChannel.
+      on_leaderless: called in the watch thread with the ID of a member that has no leader.
+      call: sends a read, to find out whether the cluster's revision has gone back, as after a restore. Without it, that
+        goes unnoticed.
+      calls: the state machine of the client's other requests, from which the endpoints and members are read.
     """
 
     def __init__(
@@ -128,7 +129,7 @@ class WatchThread:
             raise first.what
 
     def cancel(self, watch: Watch) -> None:
-        """End a watch. Its receiver gets nothing more, except for a call that is running now."""
+        """End a watch. Its `receive` function gets nothing more, once the watch thread has processed this command."""
 
         def stop(now: float) -> None:
             self._receivers.pop(watch, None)
@@ -137,7 +138,7 @@ class WatchThread:
         self._command(stop)
 
     def consumed(self, delivery: Delivery) -> None:
-        """Record that the reader has taken a response. A paused watch resumes after the last one."""
+        """Record that the reader has taken a response. If its watch is paused, it resumes once all are taken."""
         watch = delivery.watch
         watch.read_bytes += delivery.size
         if watch.state is State.PAUSED and watch.read_bytes >= watch.delivered_bytes:
@@ -195,6 +196,7 @@ class WatchThread:
                 self.callbacks.close(drop=False)
 
     def _turn(self) -> None:
+        """Run the commands, make a due call for the channel, do the I/O, hand out the deliveries, and wait for more."""
         now = monotonic()
         while self._commands:
             self._commands.popleft()(now)
@@ -227,15 +229,18 @@ class WatchThread:
             report(error)
 
     def _ask_at(self) -> float:
-        """The time at which the channel next needs a call of _ask(). Infinite if it needs none."""
+        """The time at which _ask() must next send Hello or a read for the watches. Infinite if they need neither."""
         channel = self._channel
         never = float("inf")
         hello_at = self._hello_at if channel.needs_hello and self._receivers else never
         return min(hello_at, self._check_at if channel.doubts and self._call is not None else never)
 
     def _ask(self) -> None:
-        """Make a call that the channel needs: the read that settles its doubts, or Hello for the current members and a
-        new token. If it fails, the watches wait for the next attempt."""
+        """Make one blocking call that the watches need. If it fails, they wait for the next attempt.
+
+        If a member has shown a watch an older revision than it had seen, the call is a linearizable read, which tells
+        whether the cluster has gone back. Otherwise it is Hello, for the current members and a new token.
+        """
         channel = self._channel
         if channel.doubts and self._call is not None and monotonic() >= self._check_at:
             check = channel.check()
