@@ -18,9 +18,9 @@ class Entry(NamedTuple):
     has_flags: bool = False
     is_empty_collection: bool = False
     list_prefix: bytes | None = None
-    """The key prefix of the elements of the outermost list that the entry is in, or that it is.
+    """The key prefix of the outermost list that contains the entry, such as hosts/ for the key hosts/0/port.
 
-    None if no list is involved.
+    An empty list that is in no other list has its own prefix here. Other entries outside lists have None.
     """
 
 
@@ -95,9 +95,10 @@ def etcdctl_entries(root: Map) -> Iterator[Entry]:
 
 
 def lists_keys(root: Items) -> bool:
-    """Whether the list's elements name their own keys, as in a dump.
+    """Whether an element of the list has a field "key" or "Key", as in the output of `consul kv export`.
 
-    Numbering them like the elements of a plain list would misread a damaged or unknown dump.
+    Such a list is read as a dump, or refused. Importing it as a plain list, under the keys 0/, 1/ and so on, would
+    misread a damaged or unknown dump.
     """
     return any(_names(item) & {"key", "Key"} for item in root.items)
 

@@ -12,7 +12,7 @@ from kvorum.keyfiles.dumps import Entry
 from kvorum.keyfiles.tree import Document, FileError, Items, Map, Node, Scalar
 
 BYTES_MAX = 1 << 30
-"""The size limit of a file, and of its keys and values once the levels are joined and the aliases expanded."""
+"""The size limit of a file. It also limits the sum of its whole keys and values, with YAML's aliases expanded."""
 SEPARATOR = b"/"
 
 
@@ -20,9 +20,9 @@ class Content(NamedTuple):
     values: dict[bytes, bytes]
     """The values by their whole keys, including the prefix, in key order."""
     leased: list[bytes]
-    """The keys that are left out because they had a lease."""
+    """The keys that are left out of `values` because the file, an output of etcdctl, shows them with a lease."""
     flagged: int
-    """The number of keys whose Consul flags are lost."""
+    """The number of keys that have nonzero flags in a Consul export. An import drops the flags."""
     warnings: list[str]
     """A warning for each line that may not mean what its author intended."""
     has_only_empty_collections: bool
@@ -36,7 +36,7 @@ class Content(NamedTuple):
     Examples are `{"errors": ["permission denied"]}` and a dump of an unknown format.
     """
     lists: set[bytes]
-    """The prefixes of the elements of the outermost lists, also of empty ones."""
+    """The key prefix of each outermost list, such as hosts/ for hosts/0 and hosts/1. Empty lists are included."""
 
 
 def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int | None = None) -> Content:
@@ -117,7 +117,11 @@ def _entries(root: Node) -> Iterator[Entry]:
 
 
 def _flattened(node: Map | Items, parent: bytes, depth: int, list_prefix: bytes | None = None) -> Iterator[Entry]:
-    """Yield an entry for each scalar and each empty collection below `node`. Its key joins the levels with /."""
+    """Yield an entry for each scalar and each empty collection below `node`.
+
+    An entry's key is `parent`, followed by the map keys and list positions that lead to it, joined with /.
+    `list_prefix` is the key prefix of the outermost list around `node`, if there is one.
+    """
     if depth > tree.DEPTH_MAX:  # aliases can nest deeper than the parser has seen
         raise FileError(node.line, f"the file has more than {tree.DEPTH_MAX} levels")
     if list_prefix is None and isinstance(node, Items):

@@ -30,7 +30,7 @@ class Search:
         self._stream = Stream(self.following, end, self.revision)
 
     def pages(self, limit: int | None = None) -> Iterator[list[Match]]:
-        """The matches in each page of keys, even if there are none. Ends early after `limit` matches."""
+        """Yield a list of matches, which can be empty, for each page of keys. Stops after `limit` matches."""
         matching = self._pattern.lines
         count = 0
         while count != limit and (kvs := run(self._client, self._stream.page())) is not None:

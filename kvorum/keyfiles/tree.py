@@ -26,13 +26,14 @@ _BOOLEAN_OR_NUMBER = re.compile("true|True|TRUE|[0-9]+")
 
 
 EXCERPT = "\0"
-"""The placeholder in a FileError's `problem` that its excerpt replaces."""
+"""The placeholder for text from the file in a FileError's message. A caller can hide that text, as it may be secret."""
 
 
 class FileError(ValueError):
     """The file cannot be imported. A `line` of 0 means the file as a whole.
 
-    excerpt: text of the file that may be part of a value. It replaces EXCERPT in the message.
+    `excerpt` is text from the file, which replaces the placeholder EXCERPT in `problem`. It is kept apart because it
+    may be part of a secret value: with_excerpt() gives the message without it.
     """
 
     def __init__(self, line: int, problem: str, excerpt: str = "") -> None:

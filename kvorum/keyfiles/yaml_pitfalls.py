@@ -37,6 +37,10 @@ class Pitfalls:
         self._unused_anchors: dict[str, list[Any]] = {}
 
     def check_scalar(self, event: Any, *, is_key: bool) -> None:
+        """Check a scalar for text that YAML drops or misreads: a leading |, >, !, # or &, or a character like a space.
+
+        An anchor (&) is only noted here. finish() reports it if no alias has used it.
+        """
         if event.style:
             if event.style in "|>" and not event.value:
                 self._warn(event, f"{event.style} begins a block without lines, so the value is empty. {_QUOTE}")
@@ -60,9 +64,9 @@ class Pitfalls:
             raise FileError(key.start_mark.line + 1, f"{problem}. {advice}", repr(name[:100]))
 
     def check_merges(self, node: Map, merges: list[Map]) -> None:
-        """Warn if several `<<` of a map offer the same key: parsers disagree on which takes precedence.
+        """Warn if several merge keys (`<<`) of a map supply the same key: parsers disagree on which takes precedence.
 
-        `merges` has the pairs that each `<<` offers.
+        `node` has the map's own pairs, and `merges` has one map for each `<<`.
         """
         own = {key.text for key, _ in node.pairs}
         inherited: set[str | bytes] = set()
@@ -77,7 +81,11 @@ class Pitfalls:
         self._unused_anchors.pop(anchor, None)
 
     def finish(self) -> list[str]:
-        """Report the unused anchors, and return all warnings. They quote no value, because it may be a password."""
+        """Check the anchors that no alias has used, and return all warnings in the order of their lines.
+
+        An unused anchor raises FileError if it has swallowed a whole value or part of a word, and otherwise gets a
+        warning. No warning quotes a value, because it may be a password.
+        """
         problem = f"YAML reads the word after & as an anchor, and drops it, but no alias uses it. {_QUOTE}"
         for events in self._unused_anchors.values():
             for event in events:
@@ -86,6 +94,11 @@ class Pitfalls:
         return [f"line {line}: {problem}" for line, problem in sorted(self._warnings)]
 
     def _check_spaces(self, event: Any, is_key: bool) -> None:
+        """Report a character in an unquoted scalar that looks like a space, such as U+00A0, but is text in YAML.
+
+        It is an error at the edge of a key, or after the "-" or "key:" that begins a line. It gets a warning elsewhere
+        in a key, at the edge of a value, or beside YAML's punctuation.
+        """
         space = FALSE_SPACE.search(event.value)
         if space is None:
             return

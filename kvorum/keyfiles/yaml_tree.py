@@ -22,7 +22,7 @@ _AS_TYPED = {None, "!", *(_STANDARD + name for name in _TYPES)}
 _FORBIDDEN = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufffe\uffff]")
 """Matches the characters that YAML refuses, or turns into line breaks."""
 _QUOTED_TEXT = re.compile(r"""(?:(?<=found )|(?<=character )|(?<=handle ))['"].*['"]""")
-"""Matches the text that PyYAML's errors quote from the file if its C parser is missing."""
+"""Matches the text from the file that an error of PyYAML quotes. Only its pure Python parser quotes any."""
 _BLANK_WITH_TAB = re.compile(r"^ *+\t[ \t]*+$", re.MULTILINE)
 _INDENTATION = re.compile(r"^ *+(?=.)", re.MULTILINE)
 
@@ -55,9 +55,9 @@ def parse(text: str, number: int | None) -> Document:
 
 
 def _without_stray_tabs(text: str) -> str:
-    """The text with its blank lines emptied if they have a tab, which PyYAML refuses.
+    """The text with each line emptied that has only spaces and tabs, including a tab. PyYAML refuses such lines.
 
-    A tab that is content of a block scalar stays.
+    A line stays as it is if its tab is part of the content of a block scalar (`|` or `>`).
     """
     if "\t" not in text or not _BLANK_WITH_TAB.search(text):
         return text
@@ -81,6 +81,7 @@ def _indentation(text: str) -> int:
 
 
 def _file_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
+    """Convert an error of PyYAML to a FileError, with a hint if a tab or a space-like character may be the cause."""
     line = error.problem_mark.line + 1 if error.problem_mark else 0
     context = f" ({error.context} from line {error.context_mark.line + 1})" if error.context_mark else ""
     lines = text.split("\n")

@@ -2,6 +2,8 @@
 
     check the whole range ──▶ [ record "pending" ──▶ transaction ──▶ record "done" ] ... ──▶ check ──▶ last transaction
 
+A plan has one row for each key (plan_file.py), and a batch is the rows that one transaction writes.
+
 The comparisons alone guarantee that nobody's write is overwritten. The checks find changes to the other keys of the
 range, and find conflicts before anything is written. A run counts the writes of earlier runs only if they are still
 there.
@@ -43,7 +45,8 @@ Progress = Callable[[int, int], object]
 class Guarded(NamedTuple):
     """The keys whose change by somebody else is a conflict: all of [start, end).
 
-    With `only_planned`, they are only the keys that the plan has. No other key is read then, apart from `start`.
+    With `only_planned`, only the keys that have a row in the plan are guarded. `start` is then just a key that the user
+    may read, for requests that ask for the newest revision.
     """
 
     start: bytes
@@ -61,14 +64,14 @@ def count_changed_writes(file: PlanFile) -> Steps[int]:
 
 
 def _changed(rows: list[Row]) -> Steps[list[tuple[Row, pb.KeyValue | None]]]:
-    """The rows whose key has another mod revision now, each with the present key."""
+    """The rows whose key no longer has the row's mod revision, each with the present key, or None if it is deleted."""
     found = yield from look_up([row.key for row in rows], 0, keys_only=True)
     pairs = zip(rows, found, strict=True)
     return [(row, kv) for row, kv in pairs if row.mod_revision != (kv.mod_revision if kv else 0)]
 
 
 class Applier:
-    """Applies a plan to the cluster, in one run that begins where the last one has stopped."""
+    """Writes the rows of a plan to the cluster. An instance is one run, which continues where the last one stopped."""
 
     def __init__(self, file: PlanFile, limits: batches.Limits, skip_conflicts: bool, guarded: Guarded) -> None:
         self._file = file
@@ -110,6 +113,7 @@ class Applier:
             progress(total, total)
 
     def _next_batch(self, after: int) -> list[Row]:
+        """The rows of the next transaction: the pending ones, or else unwritten ones with IDs above `after`."""
         if pending := self._pending():
             return pending
         if self._head.pending is not None:  # all its keys are skipped now
@@ -117,13 +121,19 @@ class Applier:
         return next(batches.pack(self._file.unwritten(after), self._limits), [])
 
     def _pending(self) -> list[Row]:
+        """The unwritten rows of the transaction whose outcome is unknown. Empty if there is no such transaction."""
         if self._head.pending is None:
             return []
         first, last, _ = self._head.pending
         return list(takewhile(lambda row: row.id <= last, self._file.unwritten(first - 1)))
 
     def _write(self, batch: list[Row]) -> Steps[bool]:
-        """Send one transaction. Returns False if it wrote nothing, and the plan or the limits were adjusted instead."""
+        """Write a batch of rows in one transaction, and record the outcome in the plan file.
+
+        Returns True if the batch is now written, also by an earlier attempt whose outcome was unknown. Returns False if
+        the caller must build the batch again, because a lease has ended, the member has refused its size, or keys that
+        somebody else has changed are now skipped. Unless conflicts are skipped, such a key raises Conflict.
+        """
         file = self._file
         repeated = self._head.pending is not None
         if any(row.attached for row in batch):
@@ -172,6 +182,10 @@ class Applier:
         return False
 
     def _record(self, batch: list[Row], revision: int, *, is_own: bool = True) -> None:
+        """Mark the batch as written at `revision`. Without `is_own`, another client may have made that revision.
+
+        If the plan's own write directly follows the last checked revision, the range needs no new check for it.
+        """
         self._file.record(batch[0].id, batch[-1].id, revision, is_own=is_own)
         if is_own and revision == self._checked + 1:
             self._checked = revision
@@ -188,7 +202,10 @@ class Applier:
     # ---- changes by others
 
     def check(self) -> Steps[None]:
-        """Raise Conflict if the range differs from what the plan and the transactions so far lead to."""
+        """Raise Conflict if somebody else has changed a guarded key. Does nothing if conflicts are skipped.
+
+        A pending transaction that turns out to have taken effect is recorded as done, and is no conflict.
+        """
         while not self._skip_conflicts:
             self._seen = (yield from newest(self._start)).revision
             if self._seen == self._checked:
@@ -226,9 +243,10 @@ class Applier:
         rows = self._file.rows()
 
         def expected() -> Steps[list[pb.KeyValue] | None]:
-            """The next page of the plan's rows, as the keys that the cluster should have.
+            """The next page of the plan's rows, as the KeyValues that the cluster should have.
 
-            `version` marks a key that may change freely, and `lease` one that may expire.
+            Two fields are reused as flags. `version` is 1 if the plan skips the key, so that a change is no conflict.
+            `lease` is set if the plan has written the key with that lease, so that its expiry is no conflict.
             """
             yield None
             return [
@@ -279,8 +297,11 @@ class Applier:
         return bool(revision)
 
     def _is_own(self, batch: list[Row], revision: int) -> Steps[bool]:
-        """Whether reverting `revision` takes back just this batch. Puts are recognized by their values, but somebody
-        else can have deleted the same keys, one by one or together with others."""
+        """Whether `revision`, at which the batch's writes were found, is the plan's own transaction and nothing more.
+
+        A batch with a put is recognized by its values. With only deletions, somebody else can have deleted the same
+        keys, one by one or together with others. So the range must have lost exactly these keys at `revision`.
+        """
         if any(row.action != "delete" for row in batch):
             return True
         start, end = Selection.decode(self._head.prefix).range
@@ -292,7 +313,12 @@ class Applier:
             return False
 
     def _revision_of(self, batch: list[Row]) -> Steps[int]:
-        """The revision at which exactly the writes of this batch were made, or 0 if they were not."""
+        """The revision at which the pending batch took effect, or 0 if nothing shows that it did.
+
+        Two candidates are verified against the history: the oldest mod revision of the keys that the batch puts, and
+        the first change of its first key since it was sent. If the history is compacted, the present values decide. If
+        the batch only deletes and all its keys are gone, the newest revision stands in for one that cannot be found.
+        """
         assert self._head.pending is not None
         before = self._head.pending[2]
         found = yield from batches.read(batch, 0)
@@ -301,7 +327,7 @@ class Applier:
         if now == before or any(row.mod_revision and row.mod_revision == kv.mod_revision for row, kv in pairs):
             return 0
         puts = [(row, kv) for row, kv in pairs if row.action != "delete"]
-        # If any key is still as the transaction has left it, the oldest one is.
+        # Later writes only raise a mod revision, so if any key still has the transaction's, it is the lowest.
         oldest = min((kv.mod_revision for _, kv in puts if kv.mod_revision), default=0)
         try:
             if oldest and (yield from self._written_at(batch, oldest)):
@@ -332,7 +358,10 @@ class Applier:
         return (yield from self._have_values([row for row in batch if row.action != "delete"], revision, revision))
 
     def _have_values(self, rows: list[Row], mod_revision: int, revision: int) -> Steps[bool]:
-        """Whether the keys have their planned values and leases, and `mod_revision`, when read at `revision`."""
+        """Whether each row's key has the planned value and lease, and was last written at `mod_revision`.
+
+        The keys are read at `revision`, or at the newest for 0.
+        """
         for row in rows:
             value, meta = yield api.get(row.key, revision=revision)
             if value != self._file.value(row) or (meta.mod_revision, meta.lease_id) != (mod_revision, row.attached):

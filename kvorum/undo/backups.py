@@ -1,5 +1,8 @@
 """Reads a past state from an archive or a snapshot file. The backups' methods block.
 
+A history is one timeline of revisions. Each restore of a cluster begins a new one, which can reuse revision numbers,
+so an archive can have several. The cluster's change feed reports the ID of its present history.
+
 Private (docs/reference/python.md).
 """
 
@@ -51,15 +54,17 @@ class Backup(Protocol):
     ) -> AbstractContextManager[State]:
         """Open the keys of [start, end) at a revision, or else at a time. Raises UndoError.
 
-        If the backup has several histories, the one with the ID `live` is preferred.
+        `live` is the ID of the running cluster's history, or empty. If the backup has several, that one is preferred.
         """
 
 
 class ArchiveBackup:
     """Reads past states from the archive of a continuous backup.
 
-    `history` chooses one of the archive's histories. Raises ValueError if it is not the number of one. kvorum.backup is
-    imported lazily, because most undos need no backup.
+    `identities` are the files with the private keys that decrypt it. `history` chooses one of its histories, by the
+    number that `backup list` shows. A malformed number raises ValueError.
+
+    kvorum.backup is imported lazily, because most undos need no backup.
     """
 
     def __init__(
@@ -106,7 +111,10 @@ class ArchiveBackup:
             yield state
 
     def is_of(self, cluster_id: int, live: bytes) -> bool:
-        """Whether the archive, or its chosen history, is a backup of this cluster."""
+        """Whether the archive, or its chosen history, is a backup of the running cluster.
+
+        The ID of that cluster's history, `live`, decides. If it is empty, the cluster ID does.
+        """
         with self._opened() as archive:
             return any(
                 (one.history.id == int.from_bytes(live) if live else one.cluster_id == cluster_id)
@@ -116,7 +124,10 @@ class ArchiveBackup:
 
     @contextmanager
     def versions(self, key: bytes, last: int, live: bytes) -> Iterator[Versions]:
-        """The versions of a key up to revision `last`, or all if it is 0. Raises UndoError."""
+        """Open the versions of a key up to revision `last`, or all if it is 0. Raises UndoError.
+
+        `live` is the ID of the running cluster's history, which is read if the archive has it and no other is chosen.
+        """
         from kvorum.backup import choice, point, versions
 
         with self._opened() as archive:
@@ -170,9 +181,10 @@ def live_history() -> Steps[bytes]:
 def load(
     stack: ExitStack, backup: Backup, start: bytes, end: bytes, revision: int | None, time: float | None, live: bytes
 ) -> Steps[State]:
-    """Open a range of the backup in a Blocking step, and return its state, which `stack` closes.
+    """Open a range of the backup, and return its state. `stack` closes it.
 
-    `end` is as in a request: one zero byte is the end of the keyspace.
+    Opening blocks, so it is yielded as a Blocking step. `end` is as in a request: one zero byte is the end of the
+    keyspace. `live` is the ID of the running cluster's history.
     """
     reading = backup.read(start, None if end == b"\0" else end, revision, time, live)
     state: State = yield Blocking(reading.__enter__)
@@ -181,6 +193,7 @@ def load(
 
 
 def pages(state: State) -> Pages:
+    """A function whose steps return the state's next keys, about _PAGE_BYTES at a time, or None after the last."""
     kvs = state.kvs()
 
     def take() -> list[pb.KeyValue] | None:

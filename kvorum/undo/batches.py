@@ -21,7 +21,7 @@ __all__: list[str] = []
 EXAMINED_BYTES_MAX = 256 << 20
 """How many stored bytes one transaction may compare and replace (docs/internals/protocol.md#limits)."""
 KEY_COST_BYTES = 512
-"""The bytes that each key counts towards EXAMINED_BYTES_MAX, in addition to its size."""
+"""The fixed cost of a key in bytes, which is added to its size when it is counted against EXAMINED_BYTES_MAX."""
 
 
 class Limits(NamedTuple):
@@ -75,6 +75,10 @@ def _varint_bytes(number: int) -> int:
 
 
 def pack(rows: Iterable[Row], limits: Limits) -> Iterator[list[Row]]:
+    """Split the rows, in order, into batches that each fit into one transaction.
+
+    A row's stored size counts twice against EXAMINED_BYTES_MAX, because its key is both compared and replaced.
+    """
     batch: list[Row] = []
     size = 0
     examined = 0
@@ -93,8 +97,11 @@ def pack(rows: Iterable[Row], limits: Limits) -> Iterator[list[Row]]:
 
 
 def operations_max(key: bytes, wanted: int) -> Steps[int]:
-    """The member's --max-txn-ops, or `wanted` if that is less. No response reports the setting, so this tries
-    transactions that read `key` in a branch that does not run."""
+    """The member's --max-txn-ops, or `wanted` if that is less.
+
+    No response reports the setting, so this searches for it with transactions of growing size. They read `key` in a
+    branch that does not run.
+    """
     fits = 1
     too_many = wanted + 1
     size = min(wanted, 128)
@@ -124,7 +131,7 @@ def accepts(key: bytes, size: int) -> Steps[bool]:
 
 
 def check_permissions(batches: Iterable[list[Row]]) -> Steps[None]:
-    """Raise PermissionDenied, with the first such key, unless the user may make every write."""
+    """Raise PermissionDenied if the user may not write a key of these batches. The error names the first such key."""
     try:
         yield auth.list_users()
     except errors.PermissionDenied:

@@ -39,7 +39,8 @@ class Side:
     ) -> Steps[None]:
         """Prepare to read from the cluster at a revision, at a time, or by default at the newest state.
 
-        `flag` is how the user gives a revision, for the messages.
+        If the cluster has no record of the time, the backup is opened instead. Without a backup, a time before the
+        first write stands for the empty cluster. `flag` is the command line flag that messages name, such as --from.
         """
         if self._backup is not None:
             self._live = yield from backups.live_history()
@@ -66,6 +67,7 @@ class Side:
         self._source = backups.pages(state)
 
     def page(self) -> Steps[Iterable[pb.KeyValue] | None]:
+        """The next keys, or None after the last. After a compaction of the revision, the backup supplies the rest."""
         if isinstance(self._source, Stream):
             stream = self._source
             try:

@@ -26,9 +26,10 @@ __all__: list[str] = []
 
 
 class DeletionPlan(Plan):
-    """The plan that deletes the selected keys. Its `revision` is 0.
+    """The plan that deletes the selected keys. It has no target revision, so its `revision` is 0.
 
-    If one transaction is not enough, the first apply() raises UndoError and deletes nothing.
+    If the keys are too much data for one transaction, the first apply() raises UndoError and deletes nothing. A second
+    call then deletes them in several.
     """
 
     def __init__(self, client: SyncClient, keys: Selection) -> None:
@@ -36,7 +37,10 @@ class DeletionPlan(Plan):
         self._guarded = Guarded(*keys.range)
         self._is_too_large = False
         self.accepts_rewrites = False
-        """Whether the single transaction also deletes listed keys that were updated since, such as heartbeats."""
+        """Whether listed keys are deleted even if they were updated after the plan was made, as heartbeats are.
+
+        A key that was created since is still a conflict. This applies only to the deletion in one transaction.
+        """
         try:
             run(client, self._make(keys))
         except BaseException:
@@ -44,6 +48,7 @@ class DeletionPlan(Plan):
             raise
 
     def _make(self, keys: Selection) -> Steps[None]:
+        """Save a row that deletes each selected key of the newest revision, and find the cluster's limits."""
         hello: pb.HelloResponse = yield api.hello()
         header = yield from newest(keys.start)
         # Only kvorum is known to report a key's lease without its value.
@@ -74,6 +79,7 @@ class DeletionPlan(Plan):
         return next(listed, None) is None
 
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
+        """Try to delete the whole range in one transaction, and then apply what remains like any other plan."""
         needs_range = self.remaining > 1 or self.accepts_rewrites
         if needs_range and not (skip_conflicts or self._is_too_large or self.last_revision or self.in_doubt):
             if not self.accepts_rewrites:
@@ -89,7 +95,11 @@ class DeletionPlan(Plan):
         yield from super()._apply(skip_conflicts, progress)
 
     def _delete_range(self) -> Steps[None]:
-        """Delete the whole range in one transaction, unless a key in it is newer than the plan."""
+        """Delete the whole range in one transaction, and mark all rows as written.
+
+        If a key in the range is newer than the plan, nothing is deleted. With `accepts_rewrites`, only a key that was
+        created since counts as newer, and it raises Conflict.
+        """
         start, end = self._keys.range
         after_plan = self.base_revision + 1
         unchanged = pb.Compare(key=start, range_end=end, result=pb.Compare.LESS)

@@ -1,4 +1,6 @@
-"""What chosen revisions have done to each key, in a temporary SQLite database.
+"""Collects the net change of each key over the revisions that an undo is to take back, the "chosen" revisions.
+
+The changes are kept in a temporary SQLite database.
 
 Private (docs/reference/python.md).
 """
@@ -24,9 +26,11 @@ ON CONFLICT (key) DO UPDATE SET
 
 
 class Effect(NamedTuple):
-    """What the chosen revisions have done to one key: its content before their first change and after their last.
+    """The net change that the chosen revisions have made to one key.
 
-    `is_mixed` says that another revision has changed the key between two of them, and not back to `before`.
+    `before` and `after` are the key's content() before their first change and after their last, or None where the key
+    does not exist. `is_mixed` is set if, between two of their changes, a revision that is not chosen has given the key
+    a content other than `before`.
     """
 
     key: bytes
@@ -44,7 +48,7 @@ class Effects:
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
         self.has_writes = False
-        """Whether any change was added, even one that has only repeated a key's content."""
+        """Whether add() has been given any change, even a put that left the key's value and lease as they were."""
         db.execute("CREATE TABLE effects (key BLOB PRIMARY KEY, before BLOB, after BLOB, is_mixed INT)")
 
     def add(self, changes: Iterable[Difference]) -> None:

@@ -36,7 +36,9 @@ _PAGE_KEYS = 1000
 class Wanted:
     """The state that an import is to bring about.
 
-    `values` are by their whole keys, in key order. `prune` deletes the other keys of the prefix, except `spared`.
+    `values` maps the file's keys, with `prefix` before each, to their values, in key order. With `prune`, the other
+    keys below the prefix are deleted, except those in `spared`. Keys that have a lease are updated or deleted only with
+    `overwrite_live`.
     """
 
     prefix: bytes
@@ -87,7 +89,7 @@ class Wanted:
 
 
 class ImportPlan(Plan):
-    """The plan of an import. Its `source` is Wanted.checksum, and its `revision` is 0."""
+    """The plan of an import. Its `source` is a checksum of the imported data, and its target `revision` is 0."""
 
     def __init__(self, client: SyncClient) -> None:
         super().__init__(client, None)
@@ -113,7 +115,10 @@ class ImportPlan(Plan):
         return (row.key for row in self._file.rows("action = 'delete'"))
 
     def skip_changes_after(self, revision: int, known_key: bytes) -> None:
-        """Leave alone the keys that were written or deleted after `revision`. `known_key` is one of them."""
+        """Make the plan skip, as conflicts, the keys that were written or deleted after `revision`.
+
+        `known_key` is a key that is known to have changed. It is skipped even if the history no longer shows that.
+        """
         run(self._client, self._skip_changes_after(revision, known_key))
 
     def _skip_changes_after(self, revision: int, known_key: bytes) -> Steps[None]:
@@ -129,6 +134,7 @@ class ImportPlan(Plan):
         yield from self._check_transactions(check_writes=False)
 
     def _prepare_import(self, wanted: Wanted, dry_run: bool = False) -> Steps[None]:
+        """Make the plan, find the cluster's request limits, and check that every write fits and is permitted."""
         self._guarded = wanted.guarded
         yield from self._make(wanted)
         request_bytes = yield from self._request_bytes()
@@ -163,6 +169,7 @@ class ImportPlan(Plan):
             self._limits = self._limits._replace(request_bytes=size)
 
     def _make(self, wanted: Wanted) -> Steps[None]:
+        """Fill the plan file by comparing `wanted` with the newest revision. Starts again if that gets compacted."""
         for _ in range(planning.ATTEMPTS):
             header = yield from newest(wanted.start)
             self._file.clear()
@@ -228,9 +235,10 @@ def _present(wanted: Wanted, revision: int) -> Pages:
 
 
 def _row(id: int, pair: Difference, wanted: Wanted) -> Row:
-    """The plan's row for one key, from the pair of its value in the file and its present state.
+    """The plan's row for one key. `pair.old` is the key in the file, and `pair.new` the stored key.
 
-    An update keeps the key's lease. A key that a prune leaves to its lease's owner has no `request_bytes`.
+    An update keeps the key's lease. Unless `overwrite_live` is set, a key with a lease is skipped as "lease-live". If
+    the file lacks such a key, its `request_bytes` is 0, so that ImportPlan.withheld does not count it.
     """
     key, in_file, present = pair
     if present is None:

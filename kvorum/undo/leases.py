@@ -23,10 +23,11 @@ def granted_ttl(lease: int) -> Steps[int | None]:
 
 
 class Ends:
-    """Finds which of `leases` have ended since they had keys at `revision`, even if their IDs were granted again.
+    """Collects in `found` those of `leases` that have ended after `revision`, even if their IDs were granted again.
 
-    Only the change feed records the end of a lease; it is read after revision `start`. Nothing is found if the feed
-    is not available: the user is not root, a member is too old, or the revision is compacted.
+    Only the change feed (the cluster's stream of all changes) records the end of a lease. It is read from after
+    revision `start`. Nothing is found if the feed is not available: the user is not root, a member is too old, or the
+    revision is compacted.
     """
 
     def __init__(self, leases: set[int], revision: int, start: int) -> None:
@@ -48,7 +49,8 @@ class Ends:
             while more and position.revision <= now.revision:
                 response: pb.ChangesResponse = yield changes.changes(position)
                 for change in pb.ChangeList.FromString(response.changes).changes:
-                    # A lease with keys makes a revision when it ends, so an end at `revision` is an earlier lease's.
+                    # The end of a lease with keys makes a new revision. An end at `revision` itself therefore
+                    # belongs to an earlier lease with the same ID.
                     if change.lease_ended in self._leases and change.revision > self._revision:
                         self.found.add(change.lease_ended)
                 position = response.position
@@ -65,9 +67,10 @@ class Ends:
 
 
 def ended_since(revision: int) -> Steps[dict[int, bool]]:
-    """For each existing lease, whether another lease had its ID at `revision`, as far as the change feed shows.
+    """Map the ID of each existing lease to whether a lease with that ID has ended after `revision`.
 
-    Empty if the user may not list the leases.
+    True means that the ID was granted again, as far as the change feed shows. Empty if the user may not list the
+    leases.
     """
     try:
         existing = set((yield api.leases()))
@@ -84,11 +87,12 @@ def without_lease(row: Row, detach: bool) -> Row:
 
 
 def sparing_owner(row: Row, present: pb.KeyValue | None) -> Row:
-    """`row`, changed to leave the key alone if writing it would act for the owner of a live lease.
+    """`row`, with the action "lease-live" (skip the key) if writing it would interfere with a live lease's owner.
 
-    A key that has a lease is its owner's: without it, a second client gets the lock. A key that is named after its
-    lease is a place in the queue of a lock or an election, where the create revision is the rank. Putting it back
-    cannot restore the rank: entries of one transaction would all be first, and a released one would block the queue.
+    There are two cases. If the `present` key has a lease, it may be a held lock, which a second client would get once
+    the key is gone. If the write would put back a key that is named after its lease, that key is an entry in the queue
+    of a lock or an election, ranked by its create revision. A write cannot restore that rank: entries of one
+    transaction would all be first, and an entry that its owner has released would block the queue.
 
     The decision holds until the write, because attaching a lease changes the mod revision, which the write compares.
     """

@@ -1,7 +1,7 @@
 """Finds the keys that an import without a prune leaves inside the file's lists.
 
-An element of a list is named by its position. If the file drops one, the following elements move up, and each inherits
-the fields that only its predecessor had.
+An element of a list is stored under its position, as in hosts/0/port. If the file drops an element, the following ones
+move up. Without a prune, each then inherits the stored fields that only the former element at its position had.
 
 Private (docs/reference/python.md).
 """
@@ -22,10 +22,10 @@ Range = tuple[bytes, bytes]
 
 
 def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]) -> Steps[None]:
-    """Call `on_key` for each key inside the lists that a prune would delete, in key order.
+    """Call `on_key`, in key order, for each stored key inside the file's lists that a prune would delete.
 
-    `lists` are the prefixes of their elements. One range over all of them is the fastest to read. If the user may not
-    read that, each list is read by itself, and those that the user may not read are left out.
+    `lists` has each list's key prefix, such as hosts/ for hosts/0 and hosts/1. One range over all lists is the fastest
+    to read. If the user may not read that range, each list is read by itself, and unreadable lists are left out.
     """
     ranges = _disjoint(map(_range_of, lists))
     if not ranges:
@@ -33,7 +33,7 @@ def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]
     starts = [start for start, _ in ranges]
 
     def visit(stream: Stream) -> Steps[bool]:
-        """Call `on_key` for the stream's leftover keys. Returns whether the user may read the stream."""
+        """Call `on_key` for the stream's keys that `find` looks for. Returns False if the user may not read them."""
         try:
             while (kvs := (yield from stream.page())) is not None:
                 for kv in kvs:
@@ -55,7 +55,8 @@ def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]
 def _range_of(prefix: bytes) -> Range:
     """The range of the keys inside the list whose elements have this prefix.
 
-    If the whole file is a list, the prefix can lack the separator. Then only keys that continue with a digit count.
+    If the whole file is a list, the prefix is the import's --prefix, which need not end with a slash. Then the range
+    has only the keys that continue with a digit, such as host0 and host1.
     """
     return txn.prefix_range(prefix) if prefix.endswith(b"/") else (prefix + b"0", prefix + b":")
 

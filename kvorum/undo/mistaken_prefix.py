@@ -1,6 +1,8 @@
 """Finds the prefix that an import was probably meant to have, from the keys that it would prune.
 
-Other keys alone are no evidence: a file that is copied from staging/ to prod/ always matches staging/.
+An import puts `prefix` before each key of the file, which gives `keys`. With --prune it also deletes the other stored
+keys below the prefix, `pruned`. A match with a key that is not pruned is no evidence of a mistake: a file that is
+copied from staging/ to prod/ always matches staging/.
 
 Private (docs/reference/python.md).
 """
@@ -22,9 +24,13 @@ _BESIDE_PUNCTUATION = re.compile(rb"^|(?<=[^0-9A-Za-z\x80-\xff])|(?=[^0-9A-Za-z\
 
 
 def better_prefixes(prefix: bytes, keys: Collection[bytes], pruned: Iterable[bytes]) -> list[bytes]:
-    """The prefixes under which the most of the file's `keys` would match keys that the import would prune.
+    """The prefixes that, in place of `prefix`, would make the most of the file's keys match keys in `pruned`.
 
-    A prefix ends beside a separator, so the file's `url` matches neither prod/curl nor, below prod/, prod/db_url.
+    For example, a file has the key `url`, and is imported with the prefix prod/. That creates prod/url and prunes the
+    stored prod/db/url. The result is [prod/db/], because with that prefix the file would update the stored key.
+
+    A candidate must end beside a slash, so the stored prod/db_url does not suggest prod/db_. If `prefix` does not end
+    with a slash, any punctuation counts. The result is empty if nothing matches.
     """
     boundaries = _BESIDE_SLASH if prefix.endswith(b"/") else _BESIDE_PUNCTUATION
     lengths = {len(key) - len(prefix) for key in keys} - {0}
@@ -39,9 +45,14 @@ def better_prefixes(prefix: bytes, keys: Collection[bytes], pruned: Iterable[byt
 
 
 def source_prefix(prefix: bytes, keys: Collection[bytes], pruned: Iterable[bytes]) -> Steps[bytes]:
-    """The prefix from which the file was evidently exported, if its keys still begin with it. Otherwise empty.
+    """The prefix that the file's keys still have from the place where they were exported, or b"" if none is evident.
 
-    It is staging/ if the file has the stored key staging/url, so that prod/staging/url would replace prod/url.
+    For example, the cluster has staging/url and prod/url. A file is exported without a prefix, so it has the whole key
+    staging/url. Importing it with the prefix prod/ would create prod/staging/url and prune prod/url, although the user
+    meant to update prod/url. The result is staging/.
+
+    A folder is returned if all the file's keys begin with it, one of them would match a pruned key without it, and the
+    cluster has that key as the file spells it.
     """
     first = min(keys).removeprefix(prefix)
     last = max(keys).removeprefix(prefix)

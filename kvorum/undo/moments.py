@@ -29,11 +29,14 @@ class UnknownTime(UndoError):
 
 
 def revision_at(seconds: float, flag: str, warn: Callable[[str], None], *, has_archive: bool = True) -> Steps[int]:
-    """The last revision at or before a time. `flag` is how the user gives a revision instead, and `has_archive`
-    whether the command could read an archive.
+    """The last revision at or before the Unix time `seconds`. Calls `warn` if a clock seems to be wrong.
+
+    `flag` and `has_archive` only shape the advice in errors: the flag that takes a revision instead of a time, and
+    whether the command has --archive.
 
     Raises:
-      UnknownTime, or UndoError if a wrong clock has made the revision uncertain.
+      UnknownTime: the cluster has no record of that time.
+      UndoError: a wrong clock has made the revision uncertain.
     """
     advice = f"give a revision ({flag})"
     if has_archive:

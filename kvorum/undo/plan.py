@@ -120,7 +120,10 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
 
 
 class LeasedWrites(NamedTuple):
-    """How many keys with a lease a plan has yet to write, and those of them that hold a lock or wait for one."""
+    """The keys that a plan has yet to write and that have a lease.
+
+    `total` is their number. `locks` are those among them that are entries in the queue of a lock or an election.
+    """
 
     total: int
     locks: list[bytes]
@@ -143,7 +146,11 @@ class BasePlan:
         """How many transactions the remaining changes need."""
 
     def _prepare(self, target: Target, restart: bool, check_writes: bool = True) -> Steps[None]:
-        """Make the plan, or resume the state file's unless `restart` is set. Closes the plan after an error."""
+        """Make a new plan or resume the state file's unfinished one, and count the transactions that it needs.
+
+        `restart` discards an unfinished plan. `check_writes` also checks that the user may make every write. After an
+        error, the plan is closed.
+        """
         try:
             file = self._file
             revision, use_backup = yield from planning.revision_of(target)
@@ -216,9 +223,9 @@ class BasePlan:
         raise UndoError(f"{self._file.path} has an unfinished undo {problem}. To discard it, give --restart")
 
     def _fits_cluster(self) -> Steps[bool]:
-        """Whether the plan can belong to this cluster. Can raise Compacted.
+        """Whether the plan can belong to the connected cluster. An override that reads the history can raise Compacted.
 
-        False if the cluster is evidently another, or has been restored to an earlier state.
+        False if the cluster has another ID, or is behind the plan's revisions, as after a restore.
         """
         header = yield from newest(self._guarded.start)
         reached = max(self.base_revision, self.last_revision)
@@ -250,7 +257,10 @@ class BasePlan:
         self._finished = True
 
     def _settle(self) -> Steps[None]:
-        """Find out whether the transaction in doubt has taken effect. Writes no key."""
+        """Find out whether the transaction whose outcome is unknown has taken effect, and if so record it as done.
+
+        No key is written.
+        """
         yield from Applier(self._file, self._limits, False, self._guarded).settle()
 
     def _count_changed_writes(self) -> Steps[int]:
@@ -272,14 +282,17 @@ class BasePlan:
 
     @property
     def _is_reversible(self) -> bool:
-        """Whether an undo that spares the owners of leases can take back any of the writes so far."""
+        """Whether a default undo, which skips the keys of live leases and locks, could take back any write so far."""
         return any(
             not row.attached and not (row.lease and leases.is_named_after(row.key, row.lease))
             for row in self._file.rows("done")
         )
 
     def _unaccounted_key(self) -> bytes | None:
-        """A key that the plan may have written at a revision that `written_revisions` lacks, or None."""
+        """A key that the plan may have written at an unknown revision, or None.
+
+        Reverting `written_revisions` would not take that write back.
+        """
         first, last, _ = self._head.pending or (0, 0, 0)
         deleted = f"done = {UNKNOWN_REVISION} AND action = 'delete'"
         pending = f"id BETWEEN {first} AND {last} AND {UNWRITTEN}"
@@ -292,7 +305,7 @@ class BasePlan:
 
     @property
     def revision(self) -> int:
-        """The target revision, or the one before the first that is taken back."""
+        """The revision whose state the plan restores. If chosen revisions are taken back, the one before the first."""
         return self._head.revision
 
     @property

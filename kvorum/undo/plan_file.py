@@ -29,7 +29,7 @@ UNWRITTEN = f"NOT done AND action IN {WRITES}"
 WRITTEN = f"done AND action IN {WRITES}"
 """The SQL condition for the rows that have been written.
 
-A row that is done gets another action once its write is known to be gone.
+If the key is later found changed or expired, its row stays `done` but gets another action, and no longer matches.
 """
 UNKNOWN_REVISION = 1
 """The value of Row.done for a row that was written at an unknown revision.
@@ -37,7 +37,10 @@ UNKNOWN_REVISION = 1
 No write has this revision. Releases up to 0.6.0 mark every written row with it.
 """
 _PAGE_ROWS = 130
-"""How many rows one query reads. Each transaction reads a new page, so this is just above its default size."""
+"""How many rows one query reads.
+
+Each transaction of an undo is built from a new query, so this is just above its default limit of 128 operations.
+"""
 
 _SCHEMA = f"""
 BEGIN;
@@ -67,7 +70,7 @@ class Head:
     """The transaction whose outcome is unknown, if any: the IDs of its first and last row, and a revision before it."""
     last_revision: int = 0  # the revision of the plan's newest transaction
     overwrite_live: bool | None = None
-    """Whether keys of live leases are written. None in a plan of 0.2.0, which did not tell them from others."""
+    """Whether keys of live leases are written. None in a file of release 0.2.0, which wrote them like any others."""
 
 
 class Row(NamedTuple):
@@ -76,7 +79,7 @@ class Row(NamedTuple):
     id: int  # ascends with the key
     key: bytes
     action: str  # an Action, or UNCHANGED
-    mod_revision: int  # what the key has unless somebody else writes it; 0 if it does not exist
+    mod_revision: int  # the key's mod revision unless somebody else writes it; 0 if it does not exist
     lease: int
     lease_ended: bool
     request_bytes: int  # the bytes that its write adds to a transaction
@@ -98,7 +101,7 @@ def _create(path: str) -> None:
     if not os.path.exists(path):
         os.close(os.open(path, os.O_CREAT | os.O_RDWR, 0o600))
         return
-    if not stat.S_ISREG(os.stat(path).st_mode):  # a finished undo removes its file
+    if not stat.S_ISREG(os.stat(path).st_mode):  # a finished undo would remove a device or a pipe
         raise UndoError(f"cannot use the state file {path}: it is not a regular file")
 
 
@@ -129,7 +132,7 @@ class PlanFile:
             try:
                 self._load()
                 if self.path:
-                    _make_private(self.path)  # only now, because it could have been any other file
+                    _make_private(self.path)  # only after _load() has shown that the file is a plan
             except BaseException:
                 self._db.close()
                 raise
@@ -173,7 +176,10 @@ class PlanFile:
             self._db.executemany("INSERT INTO contents VALUES (?, ?)", values)
 
     def save(self, head: Head, rows: Iterable[Row] = ()) -> None:
-        """Replace the head and these rows. A failure also rolls back the last record()."""
+        """Replace the head and these rows, and commit them together with any earlier add() or record().
+
+        A failure rolls those back too.
+        """
         self.head = self._saved_head
         with self._errors(), self._db:
             self._db.execute("REPLACE INTO head (rowid, json) VALUES (1, ?)", (json.dumps(vars(head)),))
@@ -187,10 +193,11 @@ class PlanFile:
         self.save(replace(self.head, **fields), rows)
 
     def record(self, first: int, last: int, revision: int, *, is_own: bool = True) -> None:
-        """Record that the pending transaction has written the unwritten rows from `first` to `last`.
+        """Record that the pending transaction has written the unwritten rows with the IDs `first` to `last`.
 
         The next save() makes that durable. Until then a crash leaves the transaction pending, like a crash just before
-        this call. Without `is_own`, the rows are as planned at `revision`, but somebody else may have written it.
+        this call. `is_own=False` means that the keys are as planned at `revision`, but another client may have made
+        that revision. The rows are then marked as done at UNKNOWN_REVISION.
         """
         assert self.head is not None
         self._query(
@@ -219,7 +226,7 @@ class PlanFile:
     def written_revisions(self) -> list[int]:
         """The revisions that are known to have written the plan's rows, in order.
 
-        A written put has its revision as the mod revision, in the files of every release.
+        Files of releases up to 0.6.0 have no revision in `done`. For a put, the row's mod revision supplies it.
         """
         sql = "SELECT DISTINCT max(done, mod_revision) AS revision FROM keys WHERE done AND revision > ? ORDER BY 1"
         return [revision for (revision,) in self._query(sql, UNKNOWN_REVISION)]
@@ -246,13 +253,14 @@ class PlanFile:
         return number
 
     def close(self, *, remove: bool) -> None:
+        """Close the file. With `remove`, delete it and its journal. Otherwise, first commit an unsaved record()."""
         try:
             if remove and self.path:
                 with self._errors():
                     self._db.rollback()
                     self._db.execute("PRAGMA locking_mode = NORMAL")
                     self._db.execute("PRAGMA user_version")  # SQLite deletes its journal with the next read
-                    with suppress(FileNotFoundError):  # that of a killed process stays if nothing was written since
+                    with suppress(FileNotFoundError):  # a killed process's journal stays until the next write
                         os.unlink(f"{self.path}-journal")
                     os.unlink(self.path)
             elif self.path and self.head is not None and self._db.in_transaction:

@@ -41,20 +41,26 @@ class Target:
     backup: Backup | None
     overwrite_live: bool = False
     only_backup: bool = False
-    """Whether the target is in a chosen history of the backup, where the cluster's revisions and times do not apply."""
+    """Whether the target must be read from the backup, because the user has chosen one of its timelines (--history).
+
+    The cluster's revisions and times may mean something else in that timeline.
+    """
     reverted: Revisions | None = None
     """The revisions to take back, if only chosen ones are. `revision` then is the one before the first of them."""
 
     def encode(self) -> str:
-        """The keys and the reverted revisions as a text, for Head.prefix.
+        """The selected keys and the reverted revisions as a text, which the plan file stores as Head.prefix.
 
-        With the revisions in it, releases up to 0.6.0 refuse to resume such a plan.
+        Releases up to 0.6.0 cannot revert chosen revisions. The suffix makes them refuse to resume such a plan.
         """
         return self.keys.encode() + (f"@{self.reverted}" if self.reverted else "")
 
 
 def revision_of(target: Target) -> Steps[tuple[int, bool]]:
-    """The target revision, and whether it must be read from the backup because only the backup vouches for it."""
+    """The target's revision, and whether its keys must be read from the backup even if the cluster has that revision.
+
+    They must if the user has chosen a timeline of the backup, or if only the backup knows the target's time.
+    """
     if target.time is None:
         assert target.revision is not None
         return target.revision, target.only_backup
@@ -84,8 +90,12 @@ def open_backup(stack: ExitStack, target: Target, start: bytes, end: bytes, revi
 
 
 def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int, *, use_backup: bool) -> Steps[None]:
-    """Replace the content of `file` with a new plan. `use_backup` reads and checks the backup even if the cluster has
-    the revision. A time is then looked up again, because another of its histories can have the same revision."""
+    """Replace the content of `file` with a plan that puts the target's keys back to `revision`.
+
+    The old keys come from the cluster, or from the backup if the revision is compacted. With `use_backup` they always
+    come from the backup. A target time is then looked up in it again, because several of its timelines can have the
+    same revision number.
+    """
     start, end = target.keys.range
     state: State | None = None
     at = target.revision if use_backup else revision
@@ -114,8 +124,11 @@ def needs_backup(revision: int) -> errors.Compacted:
 
 
 def spare_owners(file: PlanFile, limits: batches.Limits) -> Steps[None]:
-    """Take the keys of live leases out of an unfinished plan of 0.2.0. After a crash this starts again, because the
-    head is updated last. A key that has changed since the plan is left to the comparisons."""
+    """Make an unfinished plan of release 0.2.0 skip the keys of live leases, as later releases do by default.
+
+    After a crash this starts again, because the head is updated last. A key that has changed since the plan was made is
+    not marked: its transaction finds the conflict.
+    """
     for batch in batches.pack(file.unwritten(), limits):
         found = yield from batches.read(batch, 0)
         pairs = zip(batch, found, strict=True)
@@ -239,7 +252,10 @@ class Planner:
     # ---- does the backup belong to this cluster?
 
     def check_backup(self) -> Steps[None]:
-        """Check that the backup belongs to this cluster, for a plan whose rows are added without run()."""
+        """Raise UndoError if the backup is evidently of another cluster. Does nothing if no backup is read.
+
+        run() checks this by itself. This method is for a caller that builds the plan with row() and save().
+        """
         if self._state is None:
             return
         merge = Merge(backups.pages(self._state), Stream(*self._target.keys.range, self._header.revision).page)
@@ -250,10 +266,12 @@ class Planner:
             yield from self._verify_backup(self._state, self._revision)
 
     def _compare_with_backup(self, pair: Difference) -> None:
-        """Raise UndoError if the backup contradicts this key of the cluster. If it agrees, it is verified.
+        """Compare a key of the backup (`pair.old`) with the present one. Raises UndoError if they contradict each
+        other.
 
-        A key that is older than the target revision must be in the backup, and equal if it has not changed since. This
-        also accepts a restored cluster, which has another ID, and rejects a new cluster with the same ID.
+        A key that already existed at the target revision must be in the backup, and equal if it has not changed since.
+        One such key marks the backup as verified, and newer keys show nothing. Unlike a comparison of cluster IDs, this
+        accepts a restored cluster, which has another ID, and rejects a new cluster with the same ID.
         """
         key, old, new = pair
         if new is None or new.create_revision > self._revision:
@@ -266,9 +284,11 @@ class Planner:
         self._verified = True
 
     def _verify_backup(self, state: State, at: int | None) -> Steps[None]:
-        """Check that the backup belongs to this cluster, if the range has no key that is old enough to show it.
+        """Check that the backup belongs to this cluster, when no key of the range has shown that. Raises UndoError.
 
-        An equal cluster ID suffices. Otherwise this looks for such a key among the first keys of the store.
+        An equal cluster ID suffices. Otherwise one of the store's first keys that already existed at the target
+        revision is compared with the backup. Without such a key, a backup with another cluster ID is refused, and one
+        without an ID stays unverified.
         """
         if state.cluster_id and state.cluster_id == self._header.cluster_id:
             self._verified = True

@@ -1,8 +1,8 @@
 """Finds the parts of a selection that the user may read.
 
-A client that logs in with a certificate or a token does not know its user, so it cannot ask for the roles. But the call
-behind `du` names the readable keys, also deleted ones until they are compacted. Each is widened to its shortest
-readable prefix.
+A client that logs in with a certificate or a token does not know its user, so it cannot ask for the roles. But the
+Usage request, which `kvorumctl du` sends, names the readable keys, also deleted ones until they are compacted. Each is
+widened to its shortest readable prefix.
 
 Private (docs/reference/python.md).
 """
@@ -33,7 +33,7 @@ def parts_of(keys: Selection) -> Steps[list[Selection]]:
 
 def _is_readable(keys: Selection) -> Steps[bool]:
     try:
-        yield api.transaction(failure=[pb.RequestOp(request_range=_request(keys))])  # is checked, but does not run
+        yield api.transaction(failure=[pb.RequestOp(request_range=_request(keys))])  # authorized, but not run
     except errors.PermissionDenied:
         return False
     return True
@@ -45,6 +45,7 @@ def _request(keys: Selection) -> pb.RangeRequest:
 
 
 def _parts_below(prefix: bytes) -> Steps[list[Selection]]:
+    """The readable parts below a prefix that is not readable as a whole, found by listing its keys and folders."""
     parts: list[Selection] = []
     request = pb.UsageRequest(prefix=prefix, separator=_SEPARATOR)
     previous = None  # a folder can continue on the next page
@@ -61,9 +62,10 @@ def _parts_below(prefix: bytes) -> Steps[list[Selection]]:
 
 
 def _parts_around(child: bytes, prefix: bytes) -> Steps[list[Selection]]:
-    """The readable parts for one child of `prefix`.
+    """The readable parts for `child`, a key or a folder directly below `prefix`.
 
-    That is the child's shortest readable prefix, if it has one. Otherwise a folder is searched, and a key stands alone.
+    If the user may read all keys that start with `child`, the part is the shortest prefix of `child` for which that
+    holds. Otherwise a folder is searched recursively, and a key becomes a part by itself.
     """
     if (yield from _is_readable(Selection(child))):
         length = len(prefix) + 1

@@ -84,7 +84,7 @@ class Merge:
         self._queues: tuple[deque[pb.KeyValue], deque[pb.KeyValue]] = (deque(), deque())
 
     def page(self) -> Steps[list[Difference]]:
-        """The next keys of either source, whether they differ or not. Empty after the last."""
+        """The next keys of either source, with their old and new KeyValues, equal or not. Empty after the last."""
         for side, queue in enumerate(self._queues):
             while not queue and (source := self._sources[side]) is not None:
                 kvs = yield from source()
@@ -130,7 +130,10 @@ def check_revision(revision: int) -> None:
 
 
 def newest(start: bytes, *revisions: int) -> Steps[pb.ResponseHeader]:
-    """The header of a linearizable read of `start`. Raises FutureRevision if one of `revisions` is after it."""
+    """The header of a linearizable read, which has the cluster's newest revision and its ID.
+
+    `start` is any key that the user may read. Raises FutureRevision if one of `revisions` does not exist yet.
+    """
     header: pb.ResponseHeader = (yield api.get_response(start, count_only=True)).header
     if max(revisions, default=0) > header.revision:
         raise errors.FutureRevision(

@@ -24,9 +24,10 @@ __all__: list[str] = []
 
 
 def reopen(unfinished: PlanFile, revert: PlanFile, reverted: Revisions) -> Steps[int]:
-    """Mark the rows of `unfinished` as unwritten that `revert` has put back. Returns their number.
+    """Mark as unwritten the rows of `unfinished` whose writes the plan `revert` has taken back. Returns their number.
 
-    `reverted` are the revisions that `revert` takes back.
+    `reverted` are the revisions that `revert` takes back. If a pending transaction of `unfinished` can be affected, the
+    cluster is first asked whether it took effect.
     """
     head = unfinished.head
     assert head is not None

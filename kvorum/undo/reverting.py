@@ -4,7 +4,9 @@ A watch replays what they have changed. For compacted ones, the states before an
 As in git, content decides: a key is put back if it still has the value and the lease that the chosen revisions left,
 and no other revision between them has given it anything but its content from before them. So changes can be taken back
 one after the other, newest first.
-The exception is a key whose newest write has only repeated its content: no undo does that, so somebody wants it kept.
+
+The exception is a key to which a later revision has written the content that it already had. An undo never makes such
+a write, so a client has set the value on purpose, and the key is a conflict.
 
 Private (docs/reference/python.md).
 """
@@ -34,12 +36,19 @@ from kvorum.undo.selection import Selection
 __all__: list[str] = []
 
 WATCH_SECONDS = 10.0
-"""How long a watch may be silent before a read checks for an outage. The next watch gets twice as long."""
+"""How long to wait for a watch's response before a read checks that the cluster is still reachable.
+
+The watch is then started again, with twice the time.
+"""
 
 
 def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_max: int) -> Steps[bool]:
-    """Replace the content of `file` with a new plan. Returns whether the chosen revisions have written any of `parts`,
-    which are the target's keys that the user may read."""
+    """Replace the content of `file` with a plan that takes back the revisions `target.reverted`.
+
+    `parts` are the parts of the target's keys that the user may read. Returns whether the revisions have written any
+    key in them. The net change of each key is collected first: from the backup for compacted revisions, and from a
+    watch for the others. Then it is compared with the present key.
+    """
     chosen = target.reverted
     assert chosen is not None
     for _ in range(planning.ATTEMPTS):
@@ -69,7 +78,10 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
 
 
 def _archived_spans(target: Target, chosen: Revisions, parts: list[Selection]) -> Steps[list[tuple[int, int]]]:
-    """The spans of chosen revisions that must be read from the backup. They are the oldest ones."""
+    """The runs of consecutive chosen revisions, as (first, last), that must be read from the backup.
+
+    They are the compacted ones, or all with `target.only_backup`. Raises Compacted if there is no backup.
+    """
     spans = []
     for first, last in chosen.spans:
         if not target.only_backup and not (yield from planning.is_compacted(parts[0].start, first - 1)):
@@ -92,9 +104,9 @@ def _open(stack: ExitStack, target: Target, revision: int) -> Steps[State]:
 
 
 def _compare(found: Effects, target: Target, first: int, last: int, before: State | None) -> Steps[None]:
-    """Add the effect of the revisions `first` to `last`, by comparing the states before and after them.
+    """Add to `found` what the revisions `first` to `last` have changed, by comparing the states before and after them.
 
-    `before` is the state before them, if that is open already.
+    `before` is the backup's state at revision `first - 1`, if the caller has already opened it.
     """
     with ExitStack() as stack:
         before = before or (yield from _open(stack, target, first - 1))
@@ -112,9 +124,10 @@ def _is_written(pair: Difference) -> bool:
 
 
 def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int]]:
-    """Add the effects of the chosen revisions on `keys`, from a watch. Returns the revisions that have written any.
+    """Add to `found` what the chosen revisions have changed in `keys`, as a watch reports it.
 
-    Each watch is used for one response, so long gaps between the chosen revisions are not read.
+    Returns the chosen revisions that have written any of the keys. Each watch is used for one response, so long gaps
+    between the chosen revisions are not read.
     """
     seen: set[int] = set()
     start, end = keys.range
@@ -137,7 +150,7 @@ def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int
 
 
 def _refuse_hidden(chosen: Revisions, seen: set[int]) -> None:
-    """Raise PermissionDenied if a chosen revision is not in `seen`: it has changed no key that the user may read."""
+    """Raise PermissionDenied if a chosen revision is missing from `seen`, the revisions that changed a readable key."""
     for first, last in chosen.spans:
         for revision in range(first, last + 1):
             if revision not in seen:
@@ -157,9 +170,9 @@ def _change(event: pb.Event) -> Difference:
 
 
 def _repeated(kvs: list[pb.KeyValue], chosen: Revisions) -> Steps[set[bytes]]:
-    """The keys whose newest write is not among the chosen revisions, and has only repeated their content.
+    """The keys whose newest write is not a chosen revision, and has put the value and lease that they already had.
 
-    A key also counts if the history before that write is compacted, because a repetition then cannot be ruled out.
+    A key also counts if the history before that write is compacted, because such a write then cannot be ruled out.
     """
     by_revision: dict[int, list[pb.KeyValue]] = defaultdict(list)
     for kv in kvs:

@@ -16,7 +16,7 @@ _EXACT = "key:"
 
 @dataclass(frozen=True)
 class Selection:
-    """The keys that start with `key`, or with `exact` that key alone. Raises ValueError if that one is empty."""
+    """The keys that start with `key`, or with `exact` that key alone. An empty exact key raises ValueError."""
 
     key: bytes
     exact: bool = False
@@ -35,15 +35,15 @@ class Selection:
         return self.range[0]
 
     def encode(self) -> str:
-        """The selection as a text for a state file.
+        """The selection as a text for a state file: the key in hexadecimal, after "key:" if it is exact.
 
-        Releases up to 0.4.0 compare it with their prefix in hexadecimal, so they resume the plan of a prefix and refuse
-        that of one key.
+        Releases up to 0.4.0 know only prefixes, which they store in the same form. So they resume the plan of a prefix,
+        and refuse that of one key.
         """
         marker = _EXACT if self.exact else ""
         return marker + self.key.hex()
 
     @classmethod
     def decode(cls, text: str) -> Selection:
-        """Parse the result of encode(). The revisions that can follow an @ are ignored."""
+        """Parse the result of encode(). A suffix such as "@812", which planning.Target.encode() adds, is ignored."""
         return cls(bytes.fromhex(text.removeprefix(_EXACT).partition("@")[0]), text.startswith(_EXACT))

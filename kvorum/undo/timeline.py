@@ -25,7 +25,7 @@ __all__: list[str] = []
 
 FIRST_WINDOW = 128
 KEPT_BYTES = 8 << 20
-"""The most memory for the changes of one window. Its newest revision is kept even if it is larger."""
+"""The most memory for the changes of one window of revisions. Its newest revision is kept even if it is larger."""
 CHANGE_BYTES = 300
 """The bytes of memory that a change takes in addition to its key and value."""
 TIMES_MAX = 1000
@@ -40,8 +40,8 @@ class KeyChange(NamedTuple):
 class Revision(NamedTuple):
     """The changes of one revision below the prefix.
 
-    `total` also counts the changes that are left out. `size` is the memory of the listed ones. Their own times are
-    None: `time` applies to all.
+    `changes` can be cut to a maximum number, and `total` is their number before that. `size` is the memory that
+    `changes` takes, in bytes. `time` is when the revision was written, if known. The changes have no time of their own.
     """
 
     number: int
@@ -54,8 +54,8 @@ class Revision(NamedTuple):
 class Timeline:
     """Iterates once over the changes below a prefix, newest first.
 
-    `revision` is the newest to list, or 0 for the present. Values are cut to `value_bytes`, and the changes of a
-    revision to `changes_max`.
+    `revision` is the newest to list, or 0 for the present. Each value is cut to `value_bytes`, and at most
+    `changes_max` changes of a revision are listed. None means no limit.
 
     Raises:
       FutureRevision, PermissionDenied.
@@ -106,7 +106,7 @@ class Timeline:
             last = first - 1
 
     def _replay(self, first: int, last: int) -> tuple[list[Revision], bool]:
-        """The newest revisions of the window that fit into memory, and whether those are all."""
+        """Read the revisions `first` to `last`. Returns the newest that fit in KEPT_BYTES, and whether all did."""
         kept: deque[Revision] = deque()
         size = 0
         is_whole = True
@@ -119,6 +119,10 @@ class Timeline:
         return list(kept), is_whole
 
     def _revisions(self, first: int, last: int) -> Iterator[Revision]:
+        """Yield the revisions from `first` to `last` that have changes below the prefix, oldest first, from a watch.
+
+        Progress notifications show when the watch has passed `last`.
+        """
         client = self._client
         responses = client._start_watch(self._start, {"range_end": self._end, "start_revision": first}, client.timeout)
         try:
