@@ -66,7 +66,7 @@ class Sources(NamedTuple):
     client: Client | None
     backup: ArchiveBackup | None
     live: bytes = b""
-    """The ID of the cluster's history, if it is known."""
+    """The ID of the running cluster's timeline, which selects the same timeline in the archive. Empty if unknown."""
 
 
 @contextmanager
@@ -75,8 +75,9 @@ def sources(
 ) -> Iterator[Sources]:
     """Connect to the cluster, and open the archive if one is given.
 
-    With an archive, the cluster is used only if it lets the user read `key` and the archive has its history. The
-    default endpoint can well belong to another cluster, whose revisions mean something else.
+    With an archive, the cluster is used only if it is reachable, lets the user read `key`, and is the one that the
+    archive backs up. Otherwise this warns and yields only the archive. The default endpoint can well belong to another
+    cluster, whose revisions mean something else.
     """
     check(archive, age_identities, history)
     with ExitStack() as stack:

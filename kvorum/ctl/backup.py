@@ -114,8 +114,11 @@ def _with_dial_timeout(settings: Settings, seconds: float) -> Settings:
 
 @contextmanager
 def _stop_signals() -> Iterator[list[int]]:
-    """Collect SIGTERM and SIGINT. A second SIGINT ends the process at once. A second SIGTERM does not, because
-    `timeout` and other supervisors send it both to the process and to its group."""
+    """Catch SIGTERM and SIGINT during the block, and yield the list to which their numbers are appended.
+
+    A second SIGINT ends the process at once. A second SIGTERM does not, because `timeout` and other supervisors send it
+    both to the process and to its group.
+    """
     received: list[int] = []
 
     def handle(number: int, _: object) -> None:

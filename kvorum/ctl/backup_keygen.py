@@ -34,7 +34,10 @@ def keygen(file: str) -> None:
 
 
 def _write_private(path: str, text: str) -> None:
-    """Create the file durably, so that no archive is encrypted to a key that a crash has lost."""
+    """Create the key file, readable only by its owner.
+
+    It is synced, so that no archive is encrypted to a key that a crash has lost.
+    """
     with open(path, "x", encoding="ascii", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         try:
             file.write(text)

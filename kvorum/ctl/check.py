@@ -23,8 +23,10 @@ from kvorum.overview.diagnosis import Problem, problems
 from kvorum.overview.survey import Survey, Surveyor
 
 ELECTION_SECONDS = 3.0
-"""How long a member can be without a leader before that is reported: an election takes one or two timeouts of 1 s, and
-so does a restart."""
+"""How long to wait before asking the members again, if one of them has no leader. Only then is that reported.
+
+An election takes one or two timeouts of 1 s, and so does a restart.
+"""
 
 
 @click.group("check", cls=Group, short_help="Checks the health, the speed and the memory use of the cluster")

@@ -109,7 +109,7 @@ def _check_permission(client: Client, kv: pb.KeyValue) -> None:
 def _write_copy(kv: pb.KeyValue) -> Path:
     """Write the value to a new file for the editor, and return its path.
 
-    The file is named after the key's last level, from which editors choose the syntax.
+    The file is named after the part of the key after its last slash, so that editors can choose the syntax by it.
     """
     name = re.sub(r"[^\w.-]", "_", printable(kv.key.rpartition(b"/")[2][-60:]), flags=re.ASCII).lstrip(".-")
     home = plans.state_directory()
@@ -152,9 +152,9 @@ def _read_copy(copy: Path, original: bytes) -> bytes:
 
 
 def _keep_edit(copy: Path, value: bytes, key: bytes, keep_lease: bool) -> str:
-    """The message for an edit that was not saved: where it is kept, and the command that stores it.
+    """Prepare the file of an edit that was not saved, and return a message with the `put` command that stores it.
 
-    That command stores the file as it is, so this function cuts the editor's newline off the file.
+    That command stores the file as it is, so the file is truncated to `value`, without a newline that the editor added.
     """
     os.truncate(copy, len(value))
     flags = ["--ignore-lease"] if keep_lease else []

@@ -27,7 +27,11 @@ def variables(name: str) -> list[str]:
 
 
 def etcdctl_endpoints(environment: Mapping[str, str], *, has_tls: bool) -> list[str]:
-    """The endpoints in ETCDCTL_ENDPOINTS, which are client ports. With TLS, kvorum.ctl.protocols finds their scheme."""
+    """The endpoints in ETCDCTL_ENDPOINTS, which name etcd client ports and not kvorum's native port.
+
+    Without TLS, an address without a scheme gets http://. With TLS it only gets etcd's default port if it has none, and
+    kvorum.ctl.protocols chooses the scheme.
+    """
     found = []
     for text in filter(None, map(str.strip, environment.get("ETCDCTL_ENDPOINTS", "").split(","))):
         if "://" in text or text.startswith(("unix:", "unixs:")):
@@ -40,9 +44,9 @@ def etcdctl_endpoints(environment: Mapping[str, str], *, has_tls: bool) -> list[
 
 
 def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
-    """The connection settings in a member's file of variables, by name.
+    """The connection settings for the member on this machine, from its file of KVORUMCTL_ variables.
 
-    Empty if the file is missing or this user may not read it. On a member, only root may.
+    The keys are names such as "endpoints". Empty if the file is missing or unreadable, as it is for all users but root.
     """
     try:
         with open(path, encoding="utf-8-sig") as file:
@@ -56,7 +60,7 @@ def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
 
 
 def meant_for_kvorumctl(environment: Mapping[str, str], settings: Iterable[str]) -> list[str]:
-    """The names of the variables that are set for these settings and are meant for kvorumctl.
+    """The names of the environment variables that are set for `settings`, such as ETCDCTL_CACERT for "cacert".
 
     If KVORUMCTL_ENDPOINTS is set, the ETCDCTL_ variables are left out: they may belong to etcdctl's endpoints.
     """

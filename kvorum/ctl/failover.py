@@ -45,7 +45,10 @@ def working_client(endpoints: list[str], open: Open, timeout: float, preferred: 
 
 
 def _responding(probes: Mapping[str, Client], timeout: float, preferred: Collection[str]) -> Iterator[str]:
-    """The endpoints that respond to Hello, the preferred ones before the others, and the fastest first."""
+    """Yield the endpoints that respond to a Hello request: the preferred ones first, and otherwise the fastest first.
+
+    `probes` has a client for each endpoint. All requests are sent at once.
+    """
     hello = api.hello()
     calls = {
         endpoint: client.submit(hello.method, hello.payload, timeout=timeout, idempotent=True)
@@ -61,7 +64,7 @@ def _responding(probes: Mapping[str, Client], timeout: float, preferred: Collect
 
 
 def _serves(client: Client, timeout: float) -> bool:
-    """Whether the client's endpoint is a voter that has a leader. Also true if the user may not ask."""
+    """Whether the client's endpoint is a voter that has a leader. Also true if the user may not request its status."""
     try:
         status = client.status_response(timeout=timeout)
     except errors.AuthFailed:

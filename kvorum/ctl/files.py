@@ -226,9 +226,9 @@ def _read(file: str, prefix: bytes, with_leases: bool, document: int | None, *, 
 
 
 def _remove_saved_plan(cluster_id: int, wanted: Wanted) -> None:
-    """Delete the plan that an interrupted import of 0.6.0 has left, if there is one.
+    """Delete the plan file that an interrupted import of release 0.6.0 has left, if there is one.
 
-    Its values may be secret, and this import supersedes it.
+    The values in that file may be secret, and the present import supersedes it.
     """
     path = plans.state_file("import", cluster_id, wanted.keys)
     if os.path.exists(path):
@@ -246,7 +246,10 @@ def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: b
 
 
 def _warn_of_leftovers(out: plans.Output, plan: ImportPlan, wanted: Wanted, lists: set[bytes], *, whole: bool) -> None:
-    """Warn of stored keys that lie inside the file's lists, and stay although the file lacks them."""
+    """Warn of stored keys inside the file's lists that the file lacks, and that stay because there is no --prune.
+
+    An example is hosts/2 if the file's list `hosts` has only two elements. With `whole`, all such keys are listed.
+    """
     keys: list[bytes] = []
     run(plan._client, list_leftovers.find(lists, wanted, keys.append))
     if not keys:
@@ -271,6 +274,10 @@ def _apply(
     has_undo: bool,
     with_values: bool,
 ) -> None:
+    """Apply the plan, and print the result and how to revert it: by `undo` if `has_undo`, or else from an export.
+
+    A conflict is saved in `record`. Raises Failure if keys of the file were skipped because they have a live lease.
+    """
     resume = "To resume it, repeat the command"
     if has_undo:
         plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=record.save)

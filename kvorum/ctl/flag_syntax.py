@@ -3,7 +3,7 @@
 The last occurrence of a boolean flag wins. It overrides the flag's default and its environment variable.
 
 An option takes any word as its value, except in a command that has --dry-run, which none of etcdctl's has. There it
-takes no other option, because `--prefix $UNSET --dry-run` would write.
+takes no other option: with an unset variable, `--prefix $UNSET --dry-run` would use --dry-run as the prefix, and write.
 """
 
 from __future__ import annotations
@@ -17,8 +17,11 @@ BOOLEANS = dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True)
 BOOLEANS |= dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False)
 """The spellings of a boolean flag's value, as in Go's strconv.ParseBool."""
 LAST_LIST = "last list of "
-"""Prefix of a key in Context.meta, followed by a ListOption's name. The value is the list from the option's last
-occurrence, or [] if the option is not repeated."""
+"""The prefix of the key in click's Context.meta under which a ListOption keeps the list of its last occurrence.
+
+The option's name follows the prefix. For `--endpoints=a --endpoints=b,c` the value is ["b", "c"]. It is [] if the
+option is given only once.
+"""
 
 
 class ListOption(click.Option):
@@ -43,7 +46,11 @@ class GoFlags(click.Command):
 def _plain(
     ctx: click.Context, params: list[click.Parameter], args: list[str], *, group: bool
 ) -> tuple[list[str], list[click.Option]]:
-    """Return the arguments in click's syntax, and the flags set to false. A group's flags end at its subcommand."""
+    """Rewrite arguments from Go's flag syntax to click's. Returns them, and the boolean flags that are set to false.
+
+    `--flag=true` becomes `--flag`, and `--flag=false` is removed. The values of a repeated ListOption are joined. With
+    `group`, the subcommand and all after it stay as they are.
+    """
     options = {
         name: param
         for param in params
@@ -84,7 +91,8 @@ def option_names(ctx: click.Context) -> set[str]:
 def _next_value(ctx: click.Context, name: str, rest: Iterator[str]) -> list[str]:
     """Take the value of the option `name` from `rest`, as a list of one word, or of none if no word is left.
 
-    In a command with --dry-run, another option is refused as the value. A password may begin like an option.
+    In a command that has --dry-run, raises UsageError if the word is another option, also in the form `--option=x`. A
+    password is refused only if it is exactly an option's name.
     """
     value = next(rest, None)
     if value is None:

@@ -82,7 +82,7 @@ _DIGITS = {
 
 
 def integer(word: str, base: int) -> int:
-    """Parse a signed 64-bit number as strconv.ParseInt does. Base 0 is that of Go's flags: 0x10 is 16, and 010 is 8.
+    """Parse a signed 64-bit number as strconv.ParseInt does. With `base` 0, the prefix decides: 0x10 is 16, 010 is 8.
 
     Raises:
       ValueError: with Go's error text, which etcdctl prints.

@@ -74,7 +74,7 @@ def grep(
 
 
 def _with_progress(search: Search) -> Generator[list[Match], None, None]:
-    """The pages that have matches. Between them, a terminal shows the number of keys so far."""
+    """Yield the search's non-empty lists of matches. Meanwhile, a terminal shows how many keys have been searched."""
     status = progress.StatusLine(sys.stderr) if sys.stderr.isatty() else None
     try:
         for matches in search.pages():

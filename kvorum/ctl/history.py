@@ -141,7 +141,11 @@ class _Versions:
             self.compact_revision = page.compact_revision
 
     def add_archive(self, backup: ArchiveBackup, key: bytes, revision: int, live: bytes) -> None:
-        """Print the archive's versions that are older than those printed so far, and record its gaps."""
+        """Print the archive's versions that are older than those printed so far.
+
+        `revision` is the newest to list, or 0. `live` is the ID of the cluster's timeline, which is preferred in the
+        archive. For end(), this also records where the archive begins and ends, and which revisions it lacks.
+        """
         compacted = self.compact_revision  # 0 without the cluster
         last = min(filter(None, (revision, compacted)), default=0)
         with backup.versions(key, last, live) as found:

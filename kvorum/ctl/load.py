@@ -163,7 +163,7 @@ def _empty_prefix(
 
 
 def _delete(client: Client, prefix: str) -> int:
-    """Delete the keys under `prefix` in batches. Returns the revision of the last deletion."""
+    """Delete the keys under `prefix` in batches. Returns the cluster's revision once they are all gone."""
     key, end = txn.prefix_range(prefix)
     while True:
         found = client.get_range_response(key, end, limit=DELETED_AT_ONCE, keys_only=True)
@@ -206,7 +206,10 @@ def perf(settings: Settings, load: str, prefix: str, auto_compact: bool, auto_de
 
 
 def verdict(report: Report, limit: int) -> bool:
-    """Print the verdict. True if everything passed."""
+    """Print whether the run has passed etcdctl's checks of throughput, latency and errors, and return whether it has.
+
+    `limit` is the rate that was requested, in puts per second.
+    """
     report.print_errors()
     done = report.seconds or [0.0]
     rate = len(report.seconds) / report.took
@@ -285,7 +288,10 @@ def _etcds_metrics(url: ClientUrl) -> dict[str, float]:
 
 
 def _memory(connections: Connections, endpoint: str, url: str, when: str) -> float:
-    """The resident memory of the whole node, in bytes."""
+    """The resident memory of the whole node, in bytes. An etcd has no metrics in its Status, so its `url` is read.
+
+    `when` is "before" or "after", for the message with which the command fails if the metric is missing.
+    """
     answer = connections.ask(endpoint, Method.STATUS, pb.StatusRequest(metrics=True).SerializeToString())
     found = {one.name: one.value for one in pb.StatusResponse.FromString(answer).metrics}
     if not found and isinstance(url, ClientUrl):

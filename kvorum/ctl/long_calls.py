@@ -39,7 +39,11 @@ def call(settings: Settings, client: Client, request: api.Request[T], label: str
 
 
 def _wait(client: Client, sent: Call) -> None:
-    """Wait until `sent` has finished. Each probe that shows the member at work extends the call's deadline."""
+    """Wait until `sent` has finished, and extend its deadline for as long as the member responds.
+
+    A short request, the probe, is sent every PROBE_SECONDS. Once the original deadline has passed, a response to it
+    extends only the attempt that was in progress then, and no retry.
+    """
     retries_end = sent.deadline
     # A compaction needs a leader, which Status shows. The other requests are probed with Hello, because Status can
     # block during etcd's defragmentation.
@@ -65,7 +69,7 @@ def _attempt(sent: Call) -> tuple[int, errors.KvorumError | None]:
 
 
 def _is_working(probe: Call) -> bool:
-    """Whether the member has responded to the probe and, if that was a Status request, has a leader."""
+    """Whether the member has responded to the short request `probe` and, if that was a Status request, has a leader."""
     if probe.error is not None:
         return isinstance(probe.error, errors.Refused)  # the user may lack the permission for Status
     return probe.method != Method.STATUS or bool(pb.StatusResponse.FromString(probe.reply).leader)

@@ -72,7 +72,7 @@ _SECTIONS = {
     },
     "Access": {"auth": "users.auth", "user": "users.user", "role": "users.role"},
 }
-"""The commands in the order of --help, each with its module and its name there."""
+"""The sections of --help, in order. Each maps a command's name to its "module.attribute" in kvorum.ctl."""
 _COMMANDS = {name: place for section in _SECTIONS.values() for name, place in section.items()}
 
 

@@ -238,8 +238,10 @@ def _find(members: Iterable[Member], urls: list[str]) -> Member | None:
 
 
 def _remove(client: Client, id: int) -> None:
-    """Remove a member, unless it is already removed. Retries, because the cluster can refuse the removal until the new
-    member has published its attributes."""
+    """Remove a member, unless it is already removed.
+
+    Retries for REMOVAL_SECONDS, because the cluster can refuse until the member's replacement counts as started.
+    """
     deadline = time.monotonic() + REMOVAL_SECONDS
     while id in {one.id for one in client.members}:
         try:

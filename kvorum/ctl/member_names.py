@@ -43,7 +43,8 @@ def _resolve(word: str, names: Mapping[int, str]) -> int:
 def member_id(client: Client, word: str, *, unless: int | None = None) -> int:
     """The ID of the member that `word` names, by its ID or its name.
 
-    `unless` is the ID of a member whose name does not count if another member has the same name.
+    If several members have the name, the one with the ID `unless` is ignored. `member replace` passes the new member,
+    which can have the same name as the old one.
     """
     id = as_id(word)
     if id is not None and len(word) >= _SURE_ID_DIGITS:

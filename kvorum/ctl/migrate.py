@@ -31,7 +31,7 @@ from kvorum.migration.tls import LoadedTls
 STEP_SECONDS = 0.5
 RETRY_SECONDS = 1.0
 CONFIRM_SECONDS = 10.0
-"""How long the final renewal of the leases is retried."""
+"""How long to retry the last renewal of the copied leases, which confirms that none has expired at the target."""
 PASSPHRASE_PROMPT = "Enter PEM pass phrase:"
 
 
@@ -178,7 +178,10 @@ def _ask_passphrase() -> str:
 
 
 def _user(text: str, password: str) -> tuple[str, str] | None:
-    """The etcd credentials from migrate's own --user. `password` is --password, unless the global --user uses it."""
+    """The name and password for etcd, from migrate's own --user NAME[:PASSWORD]. None if there is no name.
+
+    If `text` has no password, `password` is used. If that is empty too, the user is prompted.
+    """
     name, colon, own = text.partition(":")
     if not name:
         return None
@@ -186,7 +189,10 @@ def _user(text: str, password: str) -> tuple[str, str] | None:
 
 
 def _run(copier: Copier, overwrite: bool, finishing: bool, quiet: float, display: StatusLine) -> Report:
-    """Copy until finished or interrupted. After an error, resume from the position stored in the target."""
+    """Run the copier. With `finishing`, return its report once both sides are equal. Otherwise follow changes for ever.
+
+    `quiet` is --quiet-period in seconds. After an outage, the copy resumes from the position stored in the target.
+    """
     try:
         copier.newest()
     except (errors.Unavailable, errors.Ambiguous) as error:
@@ -209,7 +215,10 @@ def _run(copier: Copier, overwrite: bool, finishing: bool, quiet: float, display
 
 
 def _hold(leases: Leases, seconds: float, display: StatusLine) -> None:
-    """Keep the leases alive until their clients renew them at the target. If one is lost, the others are still kept."""
+    """Renew the copied leases at the target for `seconds`, which gives their clients time to move there.
+
+    If a lease expires anyway, that is reported, and the others are still renewed.
+    """
     end = monotonic() + seconds
     reported = 0
     while (left := end - monotonic()) > 0:

@@ -32,7 +32,7 @@ from kvorum.sync.client import Client
 
 REPORT_SECONDS = 30.0
 READ_ATTEMPTS = 3
-"""How many attempts in a row may read nothing before the initial copy fails."""
+"""How many times in a row an outage may end the read of the source without a new key, before the initial copy fails."""
 TXN_BYTES_MAX = 1 << 20
 """Size limit of a transaction with more than one operation. A node's request limit is 1.5 MiB."""
 

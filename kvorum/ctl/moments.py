@@ -43,7 +43,7 @@ def announce(flag: str, seconds: float) -> None:
 
 
 def revision_of(client: Client, moment: Moment | None, flag: str) -> int:
-    """The revision that `moment` stands for, or 0 for the newest. The cluster is asked for that of a time."""
+    """The revision that `moment` stands for, or 0 for the newest. A time is printed, and looked up in the cluster."""
     if moment is None:
         return 0
     if moment.time is None:

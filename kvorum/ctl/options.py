@@ -3,6 +3,8 @@
 The global flags can be given before or after the command, as with etcdctl. They override the environment
 (KVORUMCTL_ENDPOINTS, ..., then etcdctl's ETCDCTL_ENDPOINTS, ...). Without endpoints, those in
 /etc/kvorum/kvorumctl.env apply with their credentials, if that file is readable. Nothing after -- is a flag.
+
+An endpoint is a native port, which speaks kvorum's own protocol and has no TLS, or a client port with etcd's gRPC API.
 """
 
 from __future__ import annotations
@@ -67,7 +69,7 @@ class Settings:
     _preferred: list[str] = field(default_factory=list)
     """The endpoints of the last of several --endpoints flags. They are tried first: older releases used only them."""
     _tls_variables: list[str] = field(default_factory=list)
-    """The TLS variables to warn of if an endpoint turns out to be a native port."""
+    """The environment variables that ask for TLS. Each gets a warning if a HOST:PORT proves to be a native port."""
     _login_lock: threading.Lock = field(default_factory=threading.Lock)
 
     @cached_property
@@ -82,9 +84,9 @@ class Settings:
 
     @cached_property
     def _keys(self) -> Keyring:
-        """The CURVE keys, shared by all clients of the command.
+        """The keys for CURVE, the native protocol's encryption, which all clients of the command share.
 
-        A command that runs for long creates clients at any time, also while a key file is being replaced.
+        They are shared because a long-running command can create a client just while a key file is being replaced.
         """
         return Keyring(self.curve_server_key, self.curve_client_key)
 
@@ -98,7 +100,8 @@ class Settings:
             warn(f"--write-out={self.write_out} has no effect on this command")
 
     def warn_of_unused_tls(self) -> None:
-        """Warn once of the TLS variables, if a HOST:PORT has turned out to be a native port."""
+        """Warn once that the TLS environment variables are ignored, if a HOST:PORT has turned out to be a native
+        port."""
         if any("://" not in text and self.protocols.has_used_native(text) for text in self.endpoints):
             while self._tls_variables:
                 warn(f"{self._tls_variables.pop(0)} is ignored: {NO_TLS}")
@@ -117,7 +120,7 @@ class Settings:
         return self._open([endpoint], login)
 
     def working_client(self, endpoints: list[str]) -> Client:
-        """A client of --user that starts at a working endpoint and can fail over. Thread-safe."""
+        """A client that logs in as --user, starts at a working endpoint, and can fail over. Thread-safe."""
         with self._login_lock:
             login = self._login
         return self.client_of(login, endpoints)
@@ -220,10 +223,10 @@ class Group(GoFlags, click.Group):
 
 
 def global_options(*, top: bool) -> list[click.Parameter]:
-    """The click options of the global flags.
+    """The click options of the global flags. They store their values in the root context's `obj`.
 
-    With `top`, they are the set before the command, which has the defaults. Otherwise they are the hidden set after the
-    command, which overrides the first.
+    With `top`, they are for kvorumctl itself, and have the defaults and environment variables. Otherwise they are
+    hidden copies for a subcommand, so that a flag can also follow the command's name, where it takes precedence.
     """
 
     def keep(ctx: click.Context, param: click.Parameter, value: Any) -> None:
@@ -348,7 +351,12 @@ def global_options(*, top: bool) -> list[click.Parameter]:
 
 
 def settings(ctx: click.Context) -> Settings:
-    """The global flags of the running command. Warns of the environment variables that have no effect."""
+    """Build the running command's Settings from the global flags and the environment.
+
+    The endpoints come from the first of these: --endpoints or KVORUMCTL_ENDPOINTS, ETCDCTL_ENDPOINTS, the local client
+    port if a flag asks for TLS, the file of the member on this machine, and the default. Environment variables that do
+    not apply to those endpoints, or that kvorumctl does not know, get a warning.
+    """
     values = dict(ctx.find_root().obj)
     given = ctx.meta.get(_FLAGS_GIVEN, set())
     for text in environment.unused(os.environ, values):

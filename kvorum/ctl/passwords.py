@@ -68,7 +68,10 @@ def confirmed(name: str) -> str:
 
 
 def word() -> str:
-    """A new password: the first word on standard input, as in etcdctl. Warns unless that is a whole, non-empty line."""
+    """Read a new password: the first word of the next line of standard input, as in etcdctl.
+
+    Warns if the password is empty, or is only a part of the line.
+    """
     line = _line()
     password = next(iter(re.findall(f"[^{go_format.SPACE}]+", line)), "")
     if not password:

@@ -36,10 +36,10 @@ from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
 
 SHOWN_KEYS = 20
-"""How many keys of each action a plan lists, except with --dry-run."""
+"""How many keys a printed plan lists for each action (create, update, ...). --dry-run lists all."""
 SHOWN_VALUE_BYTES = 60
 SHOWN_ROWS = 20
-"""How many rows of an update's difference a plan shows, except with --dry-run."""
+"""How many lines of the diff between a key's old and new value a printed plan shows. --dry-run shows more."""
 REVISIONS_CHARACTERS_MAX = 2000
 """The longest list of revisions in a printed command.
 
@@ -47,9 +47,12 @@ A longer list goes into a file, because a terminal's line holds 4,096 bytes.
 """
 _PUTS = ("create", "update")
 SETTLE_SECONDS = 3.0
-"""How long a command that has been stopped looks for the outcome of its last transaction."""
+"""How long a command that has failed or been interrupted tries to find out whether its last transaction took effect."""
 CLEAN_UP_SECONDS = 1.0
-"""How long signals are ignored while a plan is removed. A later one ends a command whose output is blocked."""
+"""How long SIGTERM and SIGHUP are ignored once a command begins to clean up, so that it can remove its plan file.
+
+The time is limited so that a later signal can still end a command that hangs on blocked output.
+"""
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
 dry_run_option = click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
@@ -72,7 +75,8 @@ state_file_option = click.option(
 class Wording(NamedTuple):
     """The words in which the messages of undo and import differ.
 
-    `reasons` says for each action why the command leaves such keys alone.
+    `command` is the command's name, and `activity` the label of its progress bar. `reasons` maps each action that skips
+    a key, such as "conflict", to the explanation that is printed.
     """
 
     command: str
@@ -259,7 +263,10 @@ def _revisions_argument(revisions: Revisions) -> str:
 
 
 class Revert(NamedTuple):
-    """How to take back what a plan has written so far. `text` includes `command`. Either can be empty."""
+    """How to take back what a plan has written so far.
+
+    `command` is the `undo` command line, and `text` the advice to print, which includes it. Either can be empty.
+    """
 
     command: str
     text: str
@@ -285,11 +292,11 @@ class _Terminated(KeyboardInterrupt):
 
 @contextmanager
 def signals_as_interrupts() -> Iterator[ExitStack]:
-    """Turn SIGTERM and SIGHUP into a KeyboardInterrupt. They still end the process, but only after the block has
-    handled the interruption.
+    """Turn SIGTERM and SIGHUP into a KeyboardInterrupt, so that the block can clean up. Then they end the process.
 
-    They are ignored for CLEAN_UP_SECONDS after one of them, and after the end of the context manager that this yields.
-    A terminal that is closed first fails the read of an answer, and then sends SIGHUP.
+    To protect the clean-up, they are ignored for CLEAN_UP_SECONDS after the first one. They are also ignored for that
+    long after the yielded context manager exits, so the caller wraps its work in that. This covers a terminal that is
+    closed: the read at the prompt fails first, and SIGHUP arrives during the clean-up.
     """
     ignored_until = 0.0
 
@@ -325,9 +332,9 @@ def signals_as_interrupts() -> Iterator[ExitStack]:
 
 
 def _settle(plan: Plan) -> None:
-    """Find out whether the plan's transaction in doubt has taken effect, within SETTLE_SECONDS.
+    """If the outcome of the plan's last transaction is unknown, try for SETTLE_SECONDS to find it out and record it.
 
-    If this fails, the plan stays in doubt, which the caller reports.
+    If this fails, `plan.in_doubt` stays set, which the caller reports.
     """
 
     def steps() -> Steps[None]:
@@ -395,9 +402,10 @@ def _exceptions(plan: Plan) -> Iterator[Change]:
 
 
 def print_result(out: Output, plan: Plan, revert: str, *, with_values: bool, **more: object) -> None:
-    """Print what the plan has written, and `revert`, the text that says how to take it back.
+    """Print how many keys the plan has written, and `revert`, the text that says how to take that back.
 
-    Also names the keys whose action has changed since the plan was shown. `more` are further fields for JSON.
+    Also lists the keys that have a conflict or whose lease has ended, which may be new since the plan was shown. `more`
+    are further fields for JSON.
     """
     if out.json:
         for change in _exceptions(plan):

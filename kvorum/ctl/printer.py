@@ -318,7 +318,7 @@ class Printer:
         self._out.flush()
 
     def changed(self, answer: Message, simple: str) -> None:
-        """Print a response that has only a header. `simple` is the line for the simple format."""
+        """Print a response that confirms a change. `simple` is the line for the simple format."""
         self._answer(answer, lambda _: self._line(simple))
 
     def answer(self, answer: Message, simple: str, *fields: str) -> None:

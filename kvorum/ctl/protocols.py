@@ -1,4 +1,8 @@
-"""The endpoints of one command: etcdctl's syntax, and which protocol has worked. kvorum.core.protocols has the rule."""
+"""Parses the endpoints of one command in etcdctl's syntax, and remembers which protocol has worked for each.
+
+A node speaks kvorum's native protocol on one port, and etcd's gRPC API on its client port. HOST:PORT can be either, so
+a client may have to try both. kvorum.core.protocols decides which may be tried.
+"""
 
 from __future__ import annotations
 
@@ -26,19 +30,25 @@ class Protocols(ProtocolRule):
         return self._chosen.get(text) or self._chosen.setdefault(text, self._read(text.strip()))
 
     def is_downgrade(self, text: str, given: list[str]) -> bool:
-        """Whether `text` is an http:// URL, although the `given` endpoints have only been used with TLS."""
+        """Whether connecting to `text` would drop TLS: it is an http:// URL that the user has not given.
+
+        `given` are the user's endpoints. At least one must be in use, and all that are in use must have TLS.
+        """
         if text in given or not text.lower().startswith("http://"):
             return False
         used = [address for one in given if (address := self._address(one))]
         return bool(used) and all(address.startswith(TLS_SCHEMES) for address in used)
 
     def has_used_native(self, text: str) -> bool:
-        """Whether this endpoint could have been a client port, but has responded to the native protocol."""
+        """Whether this endpoint, whose form allows both protocols, has turned out to speak the native one."""
         chosen = self._chosen.get(text)
         return isinstance(chosen, NativeFirst) and chosen.is_native is True
 
     def shown(self, text: str) -> str:
-        """The endpoint as the output shows it. If the default one has switched to TLS, that is the client port."""
+        """The endpoint as the output shows it.
+
+        That is `text`, unless the default endpoint has fallen back to the client port with TLS. Then it is that port.
+        """
         has_turned = self.is_default and text == DEFAULT_ENDPOINT and self._address(text).startswith(TLS_SCHEMES)
         return DEFAULT_CLIENT_PORT if has_turned else text
 

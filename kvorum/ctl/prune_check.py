@@ -24,7 +24,11 @@ _FILE_OPTIONS = ("document", "with_leases")
 
 
 def refuse_mistake(client: Client, plan: ImportPlan, wanted: Wanted, *, has_only_lists: bool) -> None:
-    """Raise Failure if a pruning import matches no present key, and its prefix or file looks mistaken."""
+    """Raise Failure if an import would delete keys, matches no stored key, and shows a sign of a mistake.
+
+    The signs are that the file matches under another prefix, that its keys still have the prefix that they were
+    exported from, or that it has only lists, like an error response.
+    """
     counts = plan.counts
     if "delete" not in counts or counts.get("create") != len(wanted.values):
         return

@@ -1,4 +1,6 @@
-"""Decides from the members' metrics whether the values of a Helm release take effect, and words the steps if not.
+"""Decides from the members' metrics whether the values of a Helm release take effect, and if not, says what to do.
+
+The Helm chart runs this check as a hook, through `member can-scale` (statefulset.py).
 
 A printed command names its namespace and its members, so that it means the same later and on another machine. Pure.
 """
@@ -24,22 +26,25 @@ class Release(NamedTuple):
     """The start of a printed kubectl command, with the namespace if that is known."""
     replicas: int
     restore: str = ""
-    """The digest of the restore that the values request, if any."""
+    """A hash of the chart's values `restore.from` and `restore.point`, or "" if they request no restore."""
     forced: str = ""
-    """The pod that `forceNewCluster` names."""
+    """The pod that the chart's value `forceNewCluster` tells to continue as the only member, or ""."""
     is_applied: bool = False
     """Whether Helm has already changed the StatefulSet."""
 
 
 class Report(NamedTuple):
-    """What a pod's metrics say. None stands for a metric that it lacks, as in an earlier release."""
+    """What a pod's metrics say. `applied` is how many Raft entries it has applied, which shows the newest report."""
 
     applied: float
     members: list[tuple[str, str]]
     """The name and the ID of each member that the pod knows."""
     has_leader: bool
     restored: str | None
-    """The digest of the restore from which the pod's data comes, or "" if it was not restored."""
+    """The hash of the restore from which the pod's data comes, as in Release.restore.
+
+    It is "" if the data was not restored, and None if the pod runs an older kvorum that lacks the metric.
+    """
     has_wrong_password: bool
 
 
@@ -70,8 +75,10 @@ def _labels(page: str, name: str) -> list[dict[str, str]]:
 def is_settled(release: Release, pods: int, reports: Sequence[Report]) -> bool:
     """Whether the reports suffice for a decision, so that the hook can stop waiting for the pods.
 
-    Early reports can mislead. DNS can still have the addresses of deleted pods. Without `--wait`, Helm runs the hook
-    before any pod has the new values, and a pod may wait for a Secret that the operator creates afterwards.
+    Without pods, the hook waits only if a restore is requested. With pods, it waits for one that reports and has the
+    right root password. Early reports can mislead: DNS can still have the addresses of deleted pods. Without `--wait`,
+    Helm runs the hook before any pod has the new values, and a pod may wait for a Secret that the operator creates
+    afterwards.
     """
     if not pods:
         return not release.restore
@@ -79,6 +86,11 @@ def is_settled(release: Release, pods: int, reports: Sequence[Report]) -> bool:
 
 
 def decide(release: Release, pods: int, reports: Sequence[Report]) -> Verdict:
+    """Whether the Helm release may proceed, with a text for the operator. `pods` is the number of existing pods.
+
+    It may not if a requested restore is ignored, a member loses its pod, `forceNewCluster` is set although there is a
+    leader, or the root password is wrong. The answer is unknown if pods would be deleted and none has reported.
+    """
     name = release.name
     replicas = release.replicas
     if not reports and pods <= replicas:

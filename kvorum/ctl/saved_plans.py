@@ -1,4 +1,6 @@
-"""Finds the plans of this user's unfinished undos, so that an undo of their writes can tell them.
+"""Finds the plans of this user's unfinished undos, and records in them which writes a later undo has taken back.
+
+Otherwise, a resumed plan would treat those keys as changed by another client.
 
 Such a plan is in the state directory, or has a symbolic link there if --state-file has named another place.
 """
@@ -23,9 +25,10 @@ from kvorum.undo.revisions import Revisions
 
 @contextmanager
 def linked(state_file: str, cluster_id: int) -> Iterator[None]:
-    """Link from the state directory to `state_file`. After the block, remove the link if the file is gone.
+    """Create a symbolic link to `state_file` in the state directory, so that report_revert() finds the plan.
 
-    Without a usable state directory there is no link, and writes that are taken back count as another client's changes.
+    After the block, the link is removed if the file is gone. If the link cannot be created, the plan does not learn of
+    writes that are taken back, and treats them as another client's changes.
     """
     target = os.path.abspath(state_file)
     digest = hashlib.sha256(os.fsencode(target)).hexdigest()[:16]

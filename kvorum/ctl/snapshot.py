@@ -38,7 +38,7 @@ from kvorum.sync.client import Client
 ATTEMPTS = 3
 """How many times the download of a snapshot is started if its connections fail."""
 _DELETED = b"t"
-"""The suffix that marks a deletion. It follows the change's revision (8 bytes, "_", 8 bytes)."""
+"""The suffix that marks a deletion in a snapshot's bucket "key". It follows the revision (8 bytes, "_", 8 bytes)."""
 
 
 @click.group("snapshot", cls=Group, short_help="Manages snapshots of a node")
@@ -88,6 +88,11 @@ def rotate(settings: Settings, directory: Path, retention: float, record: Path |
 
 
 def _rotate(settings: Settings, directory: Path, retention: float) -> None:
+    """Lock the directory, save a new snapshot in it, and remove those that are older than `retention` seconds.
+
+    The first chunk shows the snapshot's size, and old snapshots are then removed if space is short. After each later
+    chunk, the free space is checked again.
+    """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     space = MemberSpace(directory, settings.endpoints, lambda: asking(settings, settings.command_timeout))
     rotation = Rotation(space, print)
@@ -148,7 +153,7 @@ def _one_endpoint(settings: Settings) -> Settings:
 def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None = None) -> None:
     """Download a snapshot to `target`, by way of a partial file. Raises OSError and Failure.
 
-    `admit` is called after each chunk with the number of bytes that remain.
+    `admit` is called after each chunk with the number of bytes that remain. It can raise to stop the download.
     """
     part = target.with_name(target.name + ".part")
     try:
@@ -175,7 +180,7 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
 def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callable[[int], None] | None) -> None:
     """Write a snapshot to `file`, in up to ATTEMPTS attempts.
 
-    A snapshot ends with its connection, so each further attempt starts from the beginning, on a new connection.
+    A download cannot be resumed, so each further attempt starts from the beginning, on a new connection.
     """
     began = time.monotonic()
     with progress.bar("Saving") as show, ExitStack() as clients:

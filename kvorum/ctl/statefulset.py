@@ -92,7 +92,7 @@ def can_scale(
 
 
 def _survey(service: str, port: int, seconds: float) -> tuple[int, list[Report]]:
-    """The number of pods, and the reports of those that have a member."""
+    """Read the metrics of the Service's pods. Returns the number of pods, and a report of each that lists members."""
     addresses = _addresses(service)
     with ThreadPoolExecutor(16) as pool:
         reports = list(pool.map(lambda address: _ask(address, port, seconds), addresses))

@@ -19,12 +19,16 @@ from kvorum.overview.roster import Entry, RollCall, Roster
 from kvorum.sync.client import Client
 
 STARTING_SECONDS = 3.0
-"""How long to wait for a member without an endpoint. A new member publishes it shortly after it starts."""
+"""How long --cluster waits for every member to have an endpoint. A new member publishes one soon after its start."""
 POLL_SECONDS = 0.2
 
 
 class Target(NamedTuple):
-    """A member to contact. `error` is the reason why it is unreachable. If it has no endpoint, `endpoint` is its ID."""
+    """A member to contact. `error` is the reason why it is unreachable, or "".
+
+    For a member that has published no endpoint, `endpoint` holds its ID in hexadecimal. `entry` is what --cluster has
+    found out about the member, and is None without that flag.
+    """
 
     endpoint: str
     error: str = ""

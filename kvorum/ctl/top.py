@@ -29,7 +29,7 @@ HOME = "\x1b[H"
 REST_OF_LINE = "\x1b[K"
 REST_OF_SCREEN = "\x1b[J"
 ONCE_SECONDS = 1.0
-"""The time between the two surveys of --once, unless --interval is given. Rates need two surveys."""
+"""The time between the two readings from which --once computes its rates, unless --interval is given."""
 NAME_COLUMNS_MIN = 8
 ANSWER_SECONDS_MAX = 1.0
 """How long to wait for a member's response before the member is shown as unreachable."""
@@ -101,7 +101,10 @@ def _survey(surveyor: Surveyor) -> Survey:
 
 
 def _next(surveyor: Surveyor, before: Survey, hex: bool) -> tuple[Survey | None, list[str]]:
-    """Take another survey. Returns it (None if no member responds) and the lines to display."""
+    """Query the members again. Returns their state (None if none responds) and the lines to display.
+
+    The rates in those lines are computed since the state `before`.
+    """
     columns = shutil.get_terminal_size((80, 24)).columns if sys.stdout.isatty() else 80
     try:
         now = surveyor.survey()
@@ -138,7 +141,10 @@ def lines(view: View, width: int, time: str) -> Iterator[str]:
 
 
 def layout(table: Table, width: int) -> Iterator[str]:
-    """Lay out a table. If it is too wide, the gaps and the first column shrink, and then the last columns go."""
+    """Yield a table's lines, at most `width` columns wide.
+
+    If it is too wide, the gaps and the first column shrink. If that is not enough, the last columns are dropped.
+    """
     rows = [table.header, *table.rows]
     widths = [max(len(row[at]) for row in rows) for at in range(len(table.header))]
     while len(widths) > 1 and min(widths[0], NAME_COLUMNS_MIN) + sum(widths[1:]) + len(widths) - 1 > width:

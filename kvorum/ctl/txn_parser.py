@@ -39,7 +39,7 @@ _TARGETS = {
     "lease": txn.lease,
 }
 _TOKEN = re.compile(r"""(?P<single>'[^']*')|(?P<double>"(?:[^"\\]|\\.)*")|[^\t\n\f\r ]+""")
-"""Matches a word: a quoted string, or else all up to the next space, tab, LF, FF or CR, the only separators."""
+"""Matches a word: a quoted string, or else a run of characters other than space, tab, LF, FF and CR."""
 
 
 def compare(line: str) -> pb.Compare:

@@ -99,7 +99,8 @@ def _has_browser() -> bool:
 def _redirecting_file(url: str, stack: ExitStack) -> str:
     """Write a temporary page that redirects to `url`, and return its file:// URL.
 
-    This keeps the secret `url` out of the browser's command line on systems that cannot check a Ticket.
+    This keeps the secret `url` out of the browser's command line, which other users can read. Linux uses a one-time URL
+    instead (kvorum.console.ticket), which needs /proc.
     """
     page = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-ui-"))) / "open.html"
     page.write_text(f'<!DOCTYPE html><meta http-equiv="refresh" content="0; url={html.escape(url)}">')

@@ -92,7 +92,7 @@ def diff(
 
 
 def _mention_prefix(out: Output, keys: Selection) -> None:
-    """Suggest --prefix if the selection is a single key.
+    """After an empty result for a single key, print that the key is unchanged and suggest --prefix.
 
     If --prefix was forgotten, an empty result must not read as "nothing has changed under this prefix".
     """

@@ -13,7 +13,10 @@ _SRV = "kvorumctl does not look up SRV records: name the endpoints with --endpoi
 
 FLAGS = dict.fromkeys(("--discovery-srv", "--discovery-srv-name", "--insecure-discovery"), _SRV)
 BOOLEANS = {"--insecure-discovery": True}
-"""The boolean flags and their defaults in etcdctl. The default value matches kvorumctl's behaviour and is accepted."""
+"""The unsupported flags that are boolean, with their defaults in etcdctl.
+
+Setting a flag to its default is accepted, because that is how kvorumctl behaves.
+"""
 _SHORT = {"--discovery-srv": ["-d"]}
 
 
