@@ -60,7 +60,7 @@ class Transfers:
     def sent(self, member: int, *, complete: bool) -> None:
         log.info(f"the snapshot for member {member:x} {'was sent' if complete else 'was interrupted'}")
         metrics = self._metrics
-        (began, *others) = self._begun.pop(member)
+        began, *others = self._begun.pop(member)
         if others:
             self._begun[member] = others
         if not self._is_member(member):

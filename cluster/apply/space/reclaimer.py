@@ -113,7 +113,7 @@ class Reclaimer:
         raft = self._raft
         self._follow_compactions()
         size = keyspace.size_bytes
-        (quota, resume) = self._limits()
+        quota, resume = self._limits()
         is_leader = raft.status.leader == raft.member_id
         start = policy.START if is_leader else policy.FOLLOWER_START
         may_propose = bool(raft.status.leader) and not recovering and not keyspace.alarms.corrupt
