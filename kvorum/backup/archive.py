@@ -1,5 +1,10 @@
 """Reads an archive: lists its chains, and checks and decrypts their pieces.
 
+A *history* is the life of one cluster between two restores, and its *generation* is its number in the archive. Its
+*pieces* are snapshot files, a *manifest* that describes each of them, *segments* (batches of changes), and a *head*
+that records how far the segments reach. A *chain* is a snapshot and the segments that follow it without a gap. A
+*target* is the state that the user wants to read.
+
 Listing needs no private key. It is safe beside a running writer, because it reads in the opposite order of the writes:
 heads, then manifests, then snapshot files and segments. Whatever it has seen refers to objects that already exist.
 Only retention can remove an object meanwhile. It removes a chain's manifest first, so a missing piece is damage only if
@@ -52,15 +57,16 @@ class Catalogue(NamedTuple):
     damage: list[DamagedPiece]
     """The damage that a listing shows. An altered snapshot file or segment is found only when it is read."""
     generation: int
-    """The newest generation that has had a snapshot. If the last chain's is lower, those snapshots are lost."""
+    """The highest generation that has had a snapshot. If the last of `chains` has a lower generation, the snapshots of
+    the highest one are lost."""
     histories: list[History]
     """The histories that have a snapshot or a head, usable or not. Oldest first."""
     conflicts: list[Conflict]
     reach: Mapping[History, int]
     """For each history, the highest revision that any of its objects shows, also beyond damage."""
     is_excerpt: bool = False
-    """Whether the listing was partial (excerpt.py). It then lacks chains, or the later parts of some, and the damage
-    there."""
+    """Whether only the segments near one target were listed (excerpt.py). The catalogue can then lack whole chains or
+    the later parts of chains, and any damage in those."""
 
     @property
     def highest_revision(self) -> int:
@@ -71,13 +77,15 @@ class Catalogue(NamedTuple):
 
 
 class _Linked(NamedTuple):
+    """The result that is accumulated while the chains are built. `reach` is as in Catalogue."""
+
     chains: list[Chain]
     ends: list[Segment]
-    """The last segments of chains."""
+    """The last segment of each chain. Their times show until when a history was written (conflicts.py)."""
     reach: dict[History, int]
 
     def reaches(self, segment: Segment) -> None:
-        """Extend the `reach` of the segment's history to the segment's end."""
+        """Raise `reach` for the segment's history to the highest revision that the segment contains, even in part."""
         end = segment.end.position
         self.reach[segment.history] = max(self.reach.get(segment.history, 0), end.revision + bool(end.sub_revision))
 
@@ -85,7 +93,8 @@ class _Linked(NamedTuple):
 def _parsed(
     objects: Iterable[StoredObject], kept: list[StoredObject] | None = None
 ) -> Iterator[tuple[Segment, DamagedPiece | None]]:
-    """The segments among `objects`, each with the damage that its size shows. Their objects are added to `kept`."""
+    """Yield each segment among `objects`, with a DamagedPiece if its size differs from the one in its name, or else
+    None. If `kept` is given, the objects of the yielded segments are appended to it."""
     for stored in objects:
         if segment := layout.parse_segment_name(stored.name, stored.modified):
             if kept is not None:
@@ -110,7 +119,8 @@ class Archive:
         does not prevent a restore."""
         self._marker_damage: list[DamagedPiece] = []
         self._superseded: dict[StoredObject, Snapshot] = {}
-        """The manifests of the last index, except for the newest of each history."""
+        """A cache for `index(reread=False)`: the decoded manifests of the last index() call, by their stored object.
+        The newest manifest of each history is left out, so it is always read again."""
         try:
             self.encrypted = layout.decode_marker(self._read(layout.MARKER))
         except DamagedPiece as damage:
@@ -119,10 +129,11 @@ class Archive:
     # ---- listing
 
     def index(self, *, reread: bool = True) -> Index:
-        """List and read the archive's heads and manifests.
+        """List and read the archive's heads and manifests, and check that each snapshot file has the size in its
+        manifest. Damage is returned in the Index, not raised.
 
-        Without `reread`, a manifest that the last call has read is trusted while its size and time are the same, unless
-        it was the newest of its history.
+        With `reread=False`, a manifest that the previous call has read is not downloaded again while its size and
+        modification time are the same, unless it was the newest of its history.
         """
         known = {} if reread else self._superseded
         damage: list[DamagedPiece] = []
@@ -177,7 +188,11 @@ class Archive:
         return Index(complete, heads, damage, generation, times, reach)
 
     def _newest_heads(self) -> dict[History, deque[StoredObject]]:
-        """The last two head objects of each history, by name. They include its plain head and its last dated one."""
+        """The last two head objects of each history, in the order of their names.
+
+        A history has one head that is overwritten and, in a store that refuses overwrites, a series of heads with a
+        time in their names. The last two include the overwritten head and the newest of that series.
+        """
         found: dict[History, deque[StoredObject]] = {}
         for stored in self.store.list(layout.HEADS):
             if history := layout.parse_head_name(stored.name):
@@ -185,7 +200,7 @@ class Archive:
         return found
 
     def has_expired(self, snapshot: Snapshot) -> bool:
-        """Whether the snapshot has left the archive since it was listed."""
+        """Whether the snapshot's manifest is gone, as when retention has removed the snapshot since it was listed."""
         try:
             self._read(snapshot.manifest)
         except DamagedPiece as damage:
@@ -193,11 +208,14 @@ class Archive:
         return False
 
     def catalogue(self, target: Target | None = None) -> Catalogue:
-        """All chains, or only those that `target` needs and the newest of each history.
+        """List the archive, and return its chains, damage and conflicts.
+
+        With `target`, only the chains that the target needs and the newest of each history are built. The listing is
+        repeated if retention removes all chains of a history meanwhile.
 
         Raises:
           ArchiveError: there is no trace of a backup.
-          excerpt.Undecided: a target with a revision or a time needs all chains.
+          excerpt.Undecided: the partial listing is not enough for the target's revision or time. Call it without one.
         """
         for _ in range(ATTEMPTS):
             index = self.index()
@@ -209,7 +227,8 @@ class Archive:
                 break
         found = conflicts.find(index, linked.ends)
         damage = self._marker_damage + (self.index().damage if index.damage else [])
-        # Retention removes a history that an older one has outlived, although it can have the highest generation.
+        # A head without a snapshot is damage in the newest generation, unless an older history was written for
+        # longer: then retention may be removing the newer one.
         accounted = {chain.snapshot.history for chain in chains} | {conflict.newer for conflict in found}
         for history in sorted(index.heads.keys() - accounted):
             if history.generation == index.generation:
@@ -219,7 +238,11 @@ class Archive:
         return Catalogue(chains, damage, index.generation, sorted(index.reach), found, linked.reach, is_excerpt)
 
     def _link_all(self, index: Index, target: Target | None) -> _Linked:
-        """Link the chains that `target` needs, or all chains, and find the highest revision of every history."""
+        """Build the chains that `target` needs, or all chains if it is None.
+
+        Also find the highest revision of every history. For that, the segments of histories without a usable snapshot
+        and the names of the recorded hashes are listed too.
+        """
         linked = _Linked([], [], dict(index.reach))
         listed = set()
         for history, group in groupby(index.snapshots, lambda snapshot: snapshot.history):
@@ -247,7 +270,12 @@ class Archive:
     def _link_run(
         self, snapshots: list[Snapshot], limit: Position | None, head: Head | None, linked: _Linked, *, keep: bool
     ) -> None:
-        """Add the chains of consecutive snapshots, up to the first segment that passes `limit`."""
+        """Build the chains of consecutive snapshots of one history from a single listing, and add them to `linked`.
+
+        The listing stops after the first segment that ends beyond `limit`. With `keep`, each chain retains the listed
+        objects, so that reading it needs no second listing. Raises excerpt.Undecided if a chain looks broken, but a
+        segment beyond `limit` might fill the gap.
+        """
         linkers = [Linker(snapshot) for snapshot in snapshots]
         start = snapshots[0].point.position
         listing: list[StoredObject] = []
@@ -267,18 +295,19 @@ class Archive:
             linked.chains.append(chain._replace(listing=listing) if keep else chain)
             if chain.last and not (limit and is_cut and chain.end.position > limit):
                 linked.ends.append(chain.last)
-        # An earlier chain can end at the snapshot, and be stored later.
+        # If no segment follows the newest snapshot, one that ends exactly at it can still have been stored later.
         if limit is None and not linked.chains[-1].last:
             linked.ends.extend(each for each, _ in _parsed(listing[:1]) if each.end.position == start)
 
     def link(self, snapshot: Snapshot, head: Head | None) -> Chain:
-        """The chain of a history's newest snapshot, with its listing."""
+        """Build the chain of `snapshot`, which must be the newest of its history. Its `listing` is kept."""
         linked = _Linked([], [], {})
         self._link_run([snapshot], None, head, linked, keep=True)
         return linked.chains[0]
 
     def listed(self, history: History, start: Position) -> Iterator[tuple[Segment, DamagedPiece | None]]:
-        """The segments that end at or after `start`, each with the damage that its size shows."""
+        """List the history's segments that end at or after `start`. Each comes with a DamagedPiece if its size is
+        wrong, or else None."""
         return _parsed(self._objects(history, start))
 
     def _objects(self, history: History, start: Position) -> Iterator[StoredObject]:
@@ -286,8 +315,8 @@ class Archive:
         return self.store.list(prefix, after=f"{prefix}{start}")
 
     def candidates(self, chain: Chain) -> Iterator[tuple[Segment, DamagedPiece | None]]:
-        """The segments that may belong to the chain: those that end at or after its snapshot, each with the damage that
-        its size shows."""
+        """The segments that may belong to the chain: those that end at or after its snapshot. Each comes with a
+        DamagedPiece if its size is wrong, or else None."""
         history = chain.snapshot.history
         start = chain.snapshot.point.position
         if chain.listing is None:
@@ -305,7 +334,7 @@ class Archive:
                 yield segment
 
     def hashes(self, chain: Chain) -> list[RecordedHash]:
-        """The cluster's hashes at revisions of this chain, oldest first. Raises DamagedPiece."""
+        """The HashKV results that were recorded at revisions of this chain, oldest first. Raises DamagedPiece."""
         found = []
         for stored in self.store.list(f"{layout.HASHES}{chain.snapshot.history}/"):
             named = layout.parse_hash_name(stored.name)
@@ -336,6 +365,8 @@ class Archive:
             raise
 
     def _checked(self, snapshot: Snapshot, progress: Callable[[int, int], None] | None) -> Generator[bytes, None, None]:
+        """Yield the stored chunks of a snapshot file. Raises DamagedPiece if the file is missing or, after the last
+        chunk, if its size or checksum is wrong."""
         checksum = hashlib.sha256()
         size = 0
         try:

@@ -7,6 +7,10 @@
     chain of S2                        <----------->
     chain of S3                                                  <------>
 
+A *history* is the life of one cluster between two restores. A *segment* is a stored batch of its changes, and its
+*head* records how far the segments reach, and until when nothing else changed. A *chain* is a snapshot and the segments
+that follow it without a gap.
+
 The segments of a history form one log, which all its snapshots share. A segment extends a chain if it begins at or
 before the chain's end and ends after it. Segments are offered in the order of their ends, so one pass finds the longest
 chain: a segment that does not fit can only become usable through one that ends later and makes it redundant. Pure.
@@ -23,7 +27,8 @@ from kvorum.backup.layout import DamagedPiece, Head, Point, Position, Segment, S
 from kvorum.backup.objects import StoredObject
 
 HEAD_LAG_SECONDS = 90.0
-"""How much older than the end of its chain a head can be. A still earlier time shows that a clock was set back."""
+"""How far the time in a head may lag behind the time of the chain's last segment, because heads are written only
+periodically. A larger lag shows that a clock was set back, and the head's time then counts."""
 
 
 class Chain(NamedTuple):
@@ -32,13 +37,14 @@ class Chain(NamedTuple):
     snapshot: Snapshot
     end: Point
     broken: DamagedPiece | None
-    """The damage that ends the chain early, or None.
-    It is also None if the cluster had dropped the following changes."""
+    """The damage that ends the chain early, or None. A gap is not damage if the cluster had dropped those changes
+    before the agent could fetch them."""
     segments: int
     change_bytes: int
     last: Segment | None
     listing: Sequence[StoredObject] | None = None
-    """The objects from which the chain was linked, if they were kept. Otherwise reading the chain lists them again."""
+    """The listed segment objects from which the chain was built, or None if they were not kept. Reading the chain then
+    lists them again."""
 
     @property
     def generation(self) -> int:
@@ -61,8 +67,12 @@ class Linker:
         return segment.after <= self.end.position < segment.end.position
 
     def offer(self, segment: Segment, damage: DamagedPiece | None = None) -> bool:
-        """Extend the chain by the segment if it fits, and return whether it did. With `damage`, the segment exists but
-        cannot be used."""
+        """Extend the chain by the segment if it continues the chain's end, and return whether it did.
+
+        With `damage`, the segment exists but cannot be used. If a segment lies beyond the chain's end but cannot extend
+        it, the reason is remembered for finish(): damage, a missing segment, or a gap that the writer has marked as
+        intended (Segment.first).
+        """
         if segment.end.position <= self.end.position:
             return False
         if self.needs(segment) and damage is None:

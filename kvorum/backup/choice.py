@@ -1,8 +1,13 @@
-"""Decides which history of an archive a target means, or asks. Also describes the histories for the user.
+"""Decides which history of an archive a target means, or asks the user to choose. Also describes the histories.
 
     the newest state   the newest history, unless others were written beside it (conflicts.py)
     a revision         the only history that has it
     a time             the only history that has it, unless that one was begun beside a running cluster
+
+A *target* is the state that the user wants to read. A *history* is the life of one cluster between two restores, and
+its *generation* is its number in the archive. Two histories *conflict* if they were written at the same time, as by
+production and a restore drill. The *catalogue* lists the archive's chains: each is a snapshot and the changes that
+follow it without a gap. An *excerpt* is a catalogue of only the chains near the target.
 
 A history that would have the target without its damage counts too, so that damage never redirects a restore. The
 history of a running cluster (Target.live) wins, and those that were begun after it are ignored.
@@ -34,7 +39,9 @@ class Choice(NamedTuple):
 
 
 def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[[str], None]) -> Choice:
-    """Choose the history that `target` means, and resolve a time to a revision.
+    """Choose the history that `target` means, by the rules in the module's docstring, and resolve a time to a revision.
+
+    `warn` gets a message if the choice may surprise the user, such as a history from before a restore.
 
     Raises Outside, Broken, and the errors of the archive's store and of decryption. If the catalogue is an excerpt, it
     also raises Undecided, and no error is final: the whole catalogue may still have the target.
@@ -83,7 +90,7 @@ def rivals(catalogue: Catalogue, history: History) -> list[History]:
 
 
 def _is_lost(catalogue: Catalogue, history: History) -> bool:
-    """Whether a history has no usable snapshot, although no other has replaced it."""
+    """Whether the history has no usable snapshot, although it is the newest history or conflicts with the newest."""
     return not catalogue.chains_of(history) and history in rivals(catalogue, catalogue.histories[-1])
 
 
@@ -102,7 +109,11 @@ def _may_have(catalogue: Catalogue, history: History, revision: int) -> bool:
 def _locate(
     archive: Archive, catalogue: Catalogue, history: History, moment: float
 ) -> timeline.Found | DamagedPiece | None:
-    """The place of a time in this history, the damage that hides it, or None if the history does not have that time."""
+    """Find the revision of the Unix time `moment` in this history.
+
+    Returns the damage instead if that hides the answer, and None if the history does not cover that time. Raises
+    Undecided if the catalogue is an excerpt, and the answer needs the whole one.
+    """
     try:
         found = timeline.locate(archive, catalogue.chains_of(history), moment)
     except DamagedPiece as damage:
@@ -128,7 +139,10 @@ def _placed(
     found: timeline.Found | DamagedPiece,
     warn: Callable[[str], None],
 ) -> Target:
-    """The target with the revision and log index at which its time was `found`. Raises Broken or Uncertain."""
+    """Return `target`, which is a time, with the revision and log index that `found` gives for that time.
+
+    Raises Broken if `found` is damage, and Uncertain if a wrong clock leaves the revision open.
+    """
     assert target.time is not None
     if isinstance(found, DamagedPiece):
         raise broken(catalogue, target, [str(found)], found.last_good and (history, found.last_good))
@@ -177,7 +191,7 @@ def is_contested(catalogue: Catalogue) -> bool:
 
 
 def conflict_texts(catalogue: Catalogue) -> list[str]:
-    """A text for each group of histories that were written side by side."""
+    """A message for the user about each group of conflicting histories, with the --history flags to choose from."""
     groups = sorted({tuple(rivals(catalogue, conflict.older)) for conflict in catalogue.conflicts})
     return [
         f"the histories {' and '.join(name(catalogue, each) for each in group)} overlap in time, as after a restore "
@@ -217,6 +231,8 @@ def broken(
     last_good: tuple[History, Point] | None,
     available: str = "",
 ) -> Broken:
+    """Build the error for a target that damage makes unreadable. Its text lists `faults` and the catalogue's damage,
+    then `available` (from ranges()), and then the last good point."""
     listed = list(dict.fromkeys([*faults, *map(str, catalogue.damage)]))[:LISTED_MAX]
     text = f"cannot read {target}: {'; '.join(listed)}.{available}\n"
     if last_good is None:

@@ -3,12 +3,13 @@
     history 1   ├──────────────┤  ├ 3 ──────▶      3 follows 1 and 2
     history 2         ├──┤                         1 and 2 conflict
 
-A new history normally replaces the older ones. If an older one went on after the newer one had begun, there were two
-clusters, and only the operator knows which one counts. The conflict ends when retention has removed either side of it.
+A *history* is the life of one cluster between two restores. A new history normally replaces the older ones. If an older
+one went on after the newer one had begun, there were two clusters, and only the operator knows which one counts. The
+conflict ends when retention has removed either side of it.
 
-Two witnesses are asked, so that one wrong clock hides nothing: the clusters' times, and the times at which the storage
-received the objects. Copying an archive renews the latter in any order, so they count only while one of the two
-clusters' clocks confirms them. Pure.
+Two sources are compared, so that one wrong clock hides nothing: the clusters' times, and the times at which the
+storage received the objects. Copying an archive renews the latter in any order, so they count only while one of the
+two clusters' clocks confirms them. Pure.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ from kvorum.backup.layout import History, Index, Segment
 
 STORAGE_RESOLUTION_SECONDS = 1.0
 AGREEMENT_SECONDS = 30.0
-"""How far the storage's clock and a cluster's may differ and still agree. An object that was stored within this time of
-the moment that it describes is taken to have its original time of storage."""
+"""How far the storage's clock and a cluster's may differ and still agree. If an object's time of storage is this close
+to the cluster's time in it, the time of storage is trusted: no later copy has renewed it."""
 
 
 class Conflict(NamedTuple):
@@ -44,6 +45,8 @@ class _Sign(NamedTuple):
         return self.stored is not None and abs(self.stored - self.time) <= AGREEMENT_SECONDS
 
     def follows(self, other: _Sign) -> bool:
+        """Whether this sign is later than `other`, by the clusters' clocks or by the storage's. The storage's clock
+        counts only if it agrees with the cluster's for one of the two signs."""
         if self.time > other.time:
             return True
         if self.stored is None or other.stored is None or not (self.is_confirmed or other.is_confirmed):
@@ -54,7 +57,9 @@ class _Sign(NamedTuple):
 def find(index: Index, ends: Iterable[Segment] = ()) -> list[Conflict]:
     """The conflicts between the archive's histories, oldest first.
 
-    `ends` are the last segments of chains. They reveal a conflict even if a head is missing or could not be replaced.
+    Two histories conflict if they have the same generation, or if the older one's last sign of life follows the newer
+    one's first. The signs are snapshots, heads (the records of how far a history reaches), and `ends`, the last stored
+    batches of changes. `ends` reveal a conflict even if a head is missing or could not be replaced.
     """
     first: dict[History, _Sign] = {}
     last: dict[History, list[_Sign]] = {}

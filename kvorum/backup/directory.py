@@ -38,10 +38,10 @@ PARTIAL_IDLE_SECONDS = 60
 """How long a partial file is kept after its last write, even without a lock: a writer locks it only after creating it,
 and locks may not reach other hosts."""
 BATCH_NAMES = 1 << 15
-"""How many names a listing keeps from its first pass over a folder.
+"""How many names a listing keeps in memory from its first pass over a folder.
 
-A folder has no order, so each pass reads all its names.
-If the caller wants more, the next pass keeps four times as many.
+The file system returns names unordered, so each pass reads all of them and keeps the lowest. If the caller iterates
+beyond those, the next pass keeps four times as many.
 """
 
 _TRANSIENT = {errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EMFILE, errno.ENFILE}
@@ -159,6 +159,8 @@ class DirectoryStore(Store):
         return self._link(partial, name, replace)
 
     def _link(self, partial: str, name: str, replace: bool) -> bool:
+        """Create the folders of `name`, and give the partial file that name. Returns False if the name is taken and
+        `replace` is false. Without hard links, it falls back to a check and a rename, which is not atomic."""
         for folder in reversed(Path(name).parents[:-1]):
             (self._root / folder).mkdir(mode=0o700, exist_ok=True)
         path = self._root / name
@@ -177,8 +179,8 @@ class DirectoryStore(Store):
     def _walk(self, folder: str, prefix: str, after: str) -> Iterator[StoredObject]:
         """Yield the objects below `folder` whose names start with `prefix` and follow `after`, ordered by name.
 
-        `folder` is empty or ends with a slash.
-        The sort keys of folders end with one too, which gives the order of names.
+        `folder` is empty or ends with a slash. Subfolders are sorted with their trailing slash, so that a depth-first
+        walk yields the full names in order.
         """
         start = after.removeprefix(folder).partition("/")[0] if after.startswith(folder) else ""
         for entry in self._entries(folder, start):
@@ -197,8 +199,7 @@ class DirectoryStore(Store):
         return StoredObject(name, status.st_size, status.st_mtime)
 
     def _entries(self, folder: str, start: str) -> Iterator[str]:
-        """The sort keys of a folder's entries from `start` on, in order.
-        A key is the name, with a slash for a folder."""
+        """Yield the names in a folder that are not below `start`, in order. A subfolder's name ends with a slash."""
         count = BATCH_NAMES
         while True:
             try:
@@ -231,7 +232,8 @@ class DirectoryStore(Store):
 
 
 def _first_entries(folder: Path, start: str, count: int) -> list[str]:
-    """The folder's first `count` sort keys from `start` on. Most entries of a large folder cost only a comparison."""
+    """The lowest `count` names in the folder that are not below `start`, in order. A subfolder's name ends with a
+    slash. Most entries of a large folder cost only a comparison."""
     found: list[str] = []
     end = chr(sys.maxunicode)
     lowest = re.split(r"[^0-9A-Za-z]", start)[0]  # the key "a/" follows "a.b", although the name "a" does not

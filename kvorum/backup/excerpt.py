@@ -4,6 +4,9 @@
                     ├─ R ───┤               ├──────▶     a revision
             ├───────── T ───────────┤       ├──────▶     a time
 
+A *history* is the life of one cluster between two restores. Its *segments* are the stored batches of its changes, and a
+*target* is the revision or time that the user wants to read.
+
 What follows the newest snapshot is always listed: it shows the history's highest revision, and its conflicts.
 
 A clock that was set back shows a time twice. So a time also needs the intervals between snapshots that are within one
@@ -29,7 +32,8 @@ class Undecided(Unavailable):
 def runs(snapshots: Sequence[Snapshot], stored: Mapping[str, float], target: Target) -> list[range]:
     """The ranges of snapshots whose segments must be listed, as indexes into one history's `snapshots`, oldest first.
 
-    Each range is listed from its first snapshot to the one after its last. `stored` is `Index.stored`.
+    For each range, the caller lists the segments from its first snapshot up to the snapshot after its last. `stored`
+    maps the name of each snapshot's manifest to the time at which the storage received it.
     """
     count = len(snapshots)
     wanted = range(0)
@@ -52,6 +56,7 @@ def _for_revision(snapshots: Sequence[Snapshot], revision: int, log_index: int |
 
 
 def _for_time(snapshots: Sequence[Snapshot], stored: Mapping[str, float], time: float) -> range:
+    """The indexes of the snapshots whose following segments can contain `time` (see the module's docstring)."""
     intervals = list(pairwise(snapshots))
     lengths = [end.point.time - start.point.time for start, end in intervals]
     if min(lengths, default=0) < 0:

@@ -8,6 +8,9 @@
     heads/HISTORY-END-TIME.json                       the same, where the storage refuses to replace objects
     hashes/HISTORY/REVISION-COMPACTED-HASH.json       a HashKV of the cluster
 
+A *history* is the life of one cluster between two restores. A *chain* is one of its snapshots and the segments that
+follow it without a gap. A ChangePosition (etcd.proto) is a cursor in the cluster's feed of changes.
+
 Numbers in names have a fixed width where the order matters, so a listing has each history's segments by their end.
 Every checksum covers the object's name, so an object that is stored under another's name counts as altered. Nothing
 outside the encrypted bytes has a key, a value or a user's name. Pure.
@@ -71,8 +74,8 @@ class Position(NamedTuple):
     revision: int
     sub_revision: int = 0
     entry: int = 0
-    """A Raft log index, which places the position among the changes without events that follow `revision`. Those with a
-    log index up to this one come before the position."""
+    """A Raft log index. Changes without events, such as lease grants, do not advance the revision, so this index orders
+    the position among those after `revision`: the ones with a log index up to `entry` precede it."""
 
     @classmethod
     def of(cls, position: pb.ChangePosition) -> Position:
@@ -106,7 +109,8 @@ class Snapshot(NamedTuple):
     resume: bytes
     """A serialized ChangePosition, at or before `point`, from which the cluster can continue the chain."""
     witness: bytes
-    """A serialized ChangePosition at or after `point`. A cluster that refuses it may lack the snapshot's changes."""
+    """A serialized ChangePosition at or after `point`. The agent offers it to a cluster as a test: if the cluster
+    rejects it as not from its own history, the cluster may lack changes that the snapshot has."""
     recipients: str
     """A fingerprint of the public keys to which the file is encrypted, or empty."""
 
@@ -167,14 +171,19 @@ class Index(NamedTuple):
     generation: int
     """The newest generation that has had a snapshot, or 0."""
     stored: Mapping[str, float] = MappingProxyType({})
-    """When each manifest and head was written, by the storage's clock. A dated head is under head_name()."""
+    """When each manifest and head was written, by the storage's clock, keyed by the object's name. A history's newest
+    head is always under head_name(), even if it is stored as heads/HISTORY-END-TIME.json."""
     reach: Mapping[History, int] = MappingProxyType({})
-    """The highest revision that each history's heads and snapshots show, also the damaged ones."""
+    """The highest revision that each history's heads and manifests show. A damaged manifest counts with the revision in
+    its name."""
 
 
 def restored_id(history: History, snapshot_id: int) -> int:
-    """The snapshot ID for a cluster that is restored from `history`. Its upper 32 bits are the first 32 of the
-    history's ID, which allows that cluster to continue the archive."""
+    """The snapshot ID that a cluster reports after it was restored from `history`.
+
+    The upper 32 bits are the first 32 of the history's ID, and the lower 32 are those of `snapshot_id`. The backup
+    agent recognizes by the upper bits that the cluster came from this archive, and may continue it.
+    """
     return history.id >> 96 << 32 | snapshot_id & 0xFFFFFFFF
 
 

@@ -81,8 +81,8 @@ class Store(ABC):
                 yield f"{parent}{folder}/"
 
     def confirms(self, objects: Iterable[StoredObject]) -> bool:
-        """Whether these objects are known to be unchanged.
-        A store in which a new listing is cheaper always returns False."""
+        """Whether all these objects still exist with the same size and time, so that the caller need not list them
+        again. A store in which a new listing is cheaper than this check always returns False."""
         return False
 
     def _first(self, prefix: str, after: str) -> str | None:
@@ -96,7 +96,8 @@ class Store(ABC):
     def clean_up(self, prefixes: Sequence[str] = ("",)) -> int:
         """Remove the unfinished objects of writers that crashed, and return their number. Live writers are safe.
 
-        A bucket does not show which program has started an upload, so `prefixes` limits the names there.
+        A bucket does not show which program has started an upload, so there only uploads whose names start with one of
+        `prefixes` are removed.
         """
 
     @abstractmethod
@@ -115,7 +116,8 @@ class Store(ABC):
 
 
 def is_name(name: str) -> bool:
-    """Whether `name` is valid in every store. No segment starts with a dot, so it cannot leave the archive."""
+    """Whether `name` is valid in every store. No part between slashes starts with a dot, so a name cannot point outside
+    the archive."""
     return _NAME.fullmatch(name) is not None
 
 

@@ -79,8 +79,8 @@ class PastState:
         return page
 
     def _load(self, snapshot: Database, revision: int | None, progress: Progress) -> tuple[int, int]:
-        """Apply a snapshot's changes up to `revision`. Returns the oldest and the newest revision that it has.
-        Raises Damaged."""
+        """Apply a snapshot's changes up to `revision` (all if None) to the table, and add its leases. Returns the
+        oldest and the newest revision that the snapshot has. Raises Damaged."""
         if b"key" not in snapshot.buckets:
             raise Damaged("it has no keys: it is not a snapshot of etcd or kvorum")
         try:
@@ -176,7 +176,9 @@ def from_archive(
 ) -> Iterator[PastState]:
     """Read a range from an archive: at a revision, at a time in Unix seconds, or by default at its newest state.
 
-    `history` is the text of a flag --history, and `live` the ChangePosition.history of the cluster that is meant.
+    An archive can hold several histories, one for each life of a cluster between restores. `history` chooses one, as
+    the flag --history does. `live` is the history ID of a running cluster (ChangePosition.history), whose history is
+    then preferred.
 
     Raises point.Unavailable, OSError, and the errors of the archive's store and of decryption.
     """
@@ -211,7 +213,8 @@ def keys_in(snapshot: Database) -> int:
 
 
 def keys_at(reading: point.Reading, observe: Callable[[Database | pb.Change], None] = lambda _: None) -> int:
-    """Read all pieces up to the point, and return the number of its keys. `observe` gets the snapshot and changes."""
+    """Replay the snapshot and the changes of `reading`, and return the number of keys in the resulting state. `observe`
+    is called with the snapshot, and then with each change."""
     with _empty(b"", None, has_values=False) as state:
         with reading.snapshot() as snapshot:
             observe(snapshot)

@@ -2,6 +2,10 @@
 
     Target ──choice.py──▶ one history, and a revision ──▶ its chains that cover it, newest first ──▶ Reading
 
+The *target* is the state that the user wants to read. A *history* is the life of one cluster between two restores, and
+a *chain* is a snapshot and the segments (stored batches of changes) that follow it without a gap. A *piece* is any
+object of the archive. A *time mark* is a record among the changes that gives the time of those that follow it.
+
 A revision N stands for the state just before revision N + 1: it includes the leases, users and compactions that changed
 in between. A time stands for a place among the time marks (timeline.py). An ExactPoint names either result without
 reference to a clock or to the end of the archive, so it means the same while an agent is still writing.
@@ -50,10 +54,11 @@ class _LateSnapshot(Exception):
 
 
 class Reading:
-    """One attempt to read a target from a chain: first `snapshot`, then all of `changes`, and then `point` is final.
+    """One attempt to read a target from a chain. Call snapshot() first, and then exhaust changes(). After that, `point`
+    is the state that was read.
 
-    `harmless` is called for a damaged piece that directly follows the target. A target with a time must have its place.
-    `catalogue` is the listing in which the chain was found.
+    `harmless` is called for a damaged piece that directly follows the target, and so does not affect it. If the target
+    is a time, choice.make() must have filled in its revision. `catalogue` is the listing in which the chain was found.
     """
 
     def __init__(
@@ -88,8 +93,8 @@ class Reading:
         return ExactPoint(self.chain.generation, self._revision, self._index, id_prefix)
 
     def measure_snapshot(self, on_size: Callable[[int], None], bar: Bar = nullcontext) -> None:
-        """Download the snapshot without storing it. `on_size` gets the size of a compressed copy as that grows, and can
-        raise to stop."""
+        """Download the snapshot without storing it, to learn how much disk space a compressed copy would need.
+        `on_size` is called repeatedly with the size so far, and can raise to stop the download."""
         try:
             with bar() as progress:
                 self._archive.copy_snapshot(self.chain.snapshot, Meter(on_size), progress)
@@ -118,7 +123,11 @@ class Reading:
                 raise BadSnapshot(f"{self.chain.snapshot.name} is damaged: {damage}") from damage
 
     def changes(self) -> Generator[pb.Change, None, None]:
-        """The changes from the snapshot to the target, without time marks."""
+        """Yield the changes from the snapshot to the target, without time marks, and advance `point` and `time`.
+
+        Raises DamagedPiece if damage precedes the target. Raises Outside if the chain ends before the target, or if the
+        target's revision and log index do not belong together.
+        """
         mark = self.time
         marked = 0
         with closing(self._archive.changes(self.chain)) as changes:
@@ -160,10 +169,11 @@ class Reading:
         return self._target.log_index if self._target.time is None else None
 
     def _check_index(self, marked: int, rest: Iterator[pb.Change]) -> None:
-        """Raise Outside if the log index that the user has named belongs to a later revision.
+        """Raise Outside if the log index that the user has named belongs to a later revision than the target's.
 
-        `marked` is the entry that made the next revision, or 0 if that has no time mark. Then the next change other
-        than events gives a bound.
+        `marked` is the log index of the entry that made the next revision, known from its time mark, or 0 if it has
+        none. In that case the log index of the next change without events in `rest`, the unread changes, serves as an
+        upper bound.
         """
         given = self._given_index
         if given is None or given <= self._index:
@@ -189,7 +199,8 @@ class Reading:
         return revision > self.last_revision or (revision == self.last_revision and last is not None and index > last)
 
     def _is_complete(self, read: Point | None, *, at_end: bool = False) -> bool:
-        """Whether the target has been reached, now that the changes up to `read` have been read."""
+        """Whether the target has been reached, now that the changes up to `read` have been read. A target of the newest
+        state is reached only `at_end` of the chain."""
         if self._target.revision is None:
             return at_end
         read = read or self.chain.snapshot.point
@@ -227,6 +238,12 @@ def read(archive: Archive, target: Target, consume: Callable[[Reading], T], warn
 
 
 def _read(archive: Archive, catalogue: Catalogue, target: Target, consume: Callable[[Reading], T], warn: Warn) -> T:
+    """Read the target from the newest chain in `catalogue` that covers it, and return the result of `consume`.
+
+    If a chain's snapshot is damaged, or was taken after the target, the next older chain is tried. After a success,
+    `warn` gets the damage that was bypassed. If no chain works, it raises Broken with the last good point, or Outside
+    if nothing is damaged.
+    """
     history, target = choice.make(archive, catalogue, target, warn)
     chains = [
         chain

@@ -3,6 +3,11 @@
     ── S1 ──────── S2 ─────────┬─────── S3 ──────▶ time
        removed   ◀─┘ the base  └ the start of the period
 
+A *history* is the life of one cluster between two restores. It is stored as snapshot files, a *manifest* for each of
+them, *segments* (batches of changes), and a *head* that the agent rewrites every few seconds to record how far the
+segments reach. Where a store refuses to replace objects, each head is a new object, a *dated head*. `own` is always the
+history that the calling agent writes.
+
 An agent shortens only the history that it writes. The *base* is that history's newest snapshot from before the period
 whose file has been read and found intact, and only objects before it are removed. Given a base, another history is
 removed as a whole once nothing was written to it for the period, whatever its number. The exception is an earlier
@@ -36,7 +41,8 @@ from kvorum.backup.writer import DATED_HEAD_SECONDS, HEAD_SECONDS, Writer
 UPLOAD_SECONDS = 3600.0
 """How long a snapshot file without a manifest is kept, because its writer may be about to add one."""
 MISSED_HEADS = 3
-"""How many heads a history must have missed before it counts as ended, however short the retention period is."""
+"""How many intervals between heads must pass without a write before a history counts as ended, however short the
+retention period is."""
 REFUSALS_MAX = 100
 """The number of refused deletions in a row after which the remaining objects of a kind are left to the next run."""
 
@@ -44,7 +50,7 @@ REFUSALS_MAX = 100
 class SteadyClock:
     """A wall clock that advances at most twice as fast as the monotonic clock.
 
-    So a jump ahead counts only if it lasts.
+    If the system's time jumps ahead, this clock follows only gradually, so a briefly wrong time expires no backups.
     """
 
     def __init__(self, wall: Callable[[], float], monotonic: Callable[[], float]) -> None:
@@ -76,8 +82,8 @@ class Plan(NamedTuple):
 
 
 def last_writes(archive: Archive, index: Index, heads: list[StoredObject], own: History) -> dict[History, Stamp]:
-    """When each history was last written.
-    The segments of other histories than `own` count too, because a head can be lost."""
+    """When each history was last written, judged by its snapshots and heads. For histories other than `own`, the last
+    segment counts too, because a head can be lost."""
     signs = [(each.history, Stamp(index.stored[each.manifest], each.point.time)) for each in index.snapshots]
     for stored in heads:
         if (history := layout.parse_head_name(stored.name)) is not None:
@@ -162,8 +168,11 @@ class _Remover:
 
 
 class Retention:
-    """Removes the objects that are not needed to restore a moment of the last `seconds`. With `adopt`, the histories of
-    other clusters expire without exception."""
+    """Removes the objects that are not needed to restore a moment of the last `seconds`.
+
+    An earlier history that was still written after the agent's own began is normally kept, because it may be
+    production's. With `adopt`, it expires like any other.
+    """
 
     def __init__(self, archive: Archive, seconds: float, *, adopt: bool = False) -> None:
         self._archive = archive
@@ -195,7 +204,7 @@ class Retention:
         remover = _Remover(self._store)
         if (base := self._base(bases, ended, on_damage)) is not None:
             self._remove_before(base, index, ended, files, heads, remover)
-        # The last two are the newest dated head and the plain one.
+        # Remove the old dated heads. The last two names are the newest dated head and the replaceable one.
         remover.remove_all([each.name for each in heads if layout.parse_head_name(each.name) == own][:-2])
         return remover.finish()
 
@@ -219,8 +228,11 @@ class Retention:
     def _base(
         self, bases: list[Snapshot], ended: set[History], on_damage: Callable[[DamagedPiece], None]
     ) -> Snapshot | None:
-        """The newest intact snapshot among `bases`, or None.
-        It is verified again whenever it justifies further removals."""
+        """The newest snapshot among `bases` whose file is intact, or None. Damaged ones are reported to `on_damage`.
+
+        The check downloads the file, so its result is cached until the newest of `bases` or the set `ended` changes,
+        which is when more could be removed.
+        """
         if self._checked[0] != (bases[-1:], ended):
             base = None
             for snapshot in reversed(bases):
@@ -237,8 +249,8 @@ class Retention:
     def _rivals(self, index: Index, last: dict[History, Stamp], own: History, others: set[History]) -> set[History]:
         """The histories among `others` that are earlier than `own`, but went on after it began. They must be kept.
 
-        The store's clock decides. With an equal cluster ID the clusters' clocks must agree, because a second agent of
-        the same members can store the end of the old history late.
+        The store's clock decides what came after. If both histories have the same cluster ID, the cluster's times must
+        show the overlap too, because a second agent of that cluster can store the end of the old history late.
         """
         clusters = {snapshot.history: snapshot.cluster_id for snapshot in index.snapshots}
         earlier = {each for each in others & clusters.keys() if each < own}
@@ -265,10 +277,16 @@ class Retention:
         heads: list[StoredObject],
         remover: _Remover,
     ) -> None:
-        """Remove the objects of the base's history that precede it, and those of the `ended` histories."""
+        """Remove the objects of the base's history that precede it, and all objects of the `ended` histories.
+
+        The order is: manifests, their snapshot files, leftovers of incomplete snapshots, segments, recorded hashes,
+        heads. If the store refuses to delete a manifest, its snapshot file stays. So do the segments after it, unless
+        _end_chain() marks them as removed on purpose.
+        """
         own = base.history
         older = [each for each in index.snapshots[: index.snapshots.index(base)] if each.history == own]
         expired = older + [each for each in index.snapshots if each.history in ended]
+        # `held` are the snapshots whose manifests the store refuses to delete.
         held = [each for each in expired if not remover.remove(each.manifest)]
         remover.remove_all(each.name for each in expired if each not in held)
         ended = ended - {each.history for each in held}
@@ -306,7 +324,8 @@ class Retention:
         remover.remove_all(stored.name for stored in heads if layout.parse_head_name(stored.name) in ended)
 
     def _end_chain(self, snapshot: Snapshot, start: Position) -> None:
-        """Mark that the segments after a snapshot are missing on purpose."""
+        """Write an empty segment just after a snapshot that could not be deleted, to mark the gap up to `start` as
+        intended. Readers then do not report the removed segments as damage."""
         position = snapshot.point.position._replace(entry=snapshot.point.position.entry + 1)
         if position < start:
             Writer(self._store).segment(
@@ -316,10 +335,10 @@ class Retention:
     def _remove_segments(
         self, own: History, is_obsolete: Callable[[StoredObject, History, Position], bool], remover: _Remover
     ) -> None:
-        """Remove the obsolete segments. Each history is listed only up to the first segment that stays.
+        """Remove the obsolete segments. Each history is listed only up to the first segment that is not obsolete.
 
-        The empty segments with which the runs of `own` began stay too: they show when that history began, and that its
-        gaps are not damage.
+        In `own`, the empty segments that an agent writes when it starts without the earlier changes (Segment.first)
+        stay: they show when that history began, and that its gaps are not damage.
         """
 
         def obsolete(folder: str) -> Iterator[str]:

@@ -49,8 +49,8 @@ _LOCATION = re.compile(r"s3://([A-Za-z0-9][\w.-]{0,254})(?:/([^\x00-\x1f?]*))?",
 
 
 def part_bytes(expected_bytes: int) -> int:
-    """The part size for a multipart upload.
-    It lets the object be a quarter larger than expected, or 78 GiB if that is more."""
+    """The part size for a multipart upload. With PARTS_MAX parts of this size, the object can be a quarter larger than
+    expected, or 78 GiB if that is more."""
     return max(PART_BYTES, -(-expected_bytes * 5 // (4 * PARTS_MAX)))
 
 
@@ -87,6 +87,7 @@ class S3Store(Store):
         return self._upload(name, label, replace, part, source)
 
     def get(self, name: str) -> Generator[bytes, None, None]:
+        """Yield the object's content. An interrupted download is resumed, unless the object was replaced."""
         check_name(name)
         version = None
         offset = 0
@@ -206,7 +207,12 @@ class S3Store(Store):
         return size
 
     def _commit(self, name: str, label: str, replace: bool, operation: str, **arguments: Any) -> None:
-        """Make the request that creates the object."""
+        """Make the request that creates the object: a PUT, or the completion of a multipart upload.
+
+        Without `replace`, it carries `If-None-Match: *`; if the server does not support that, it is repeated without. A
+        failed condition or an unknown upload counts as success if the object has our `label`, because an earlier
+        attempt has then created it.
+        """
         condition = {"IfNoneMatch": "*"} if self._has_conditions and not replace else {}
         try:
             self._call("write", name, operation, **arguments, **condition)

@@ -28,7 +28,8 @@ NOTICE_SECONDS = 15.0
 PAUSE_SECONDS_MAX = 4.0
 LARGE_BYTES = 64 << 10
 SLOW_FACTOR = 18
-"""How much longer the timeouts of large uploads are on a slow link, where buffers hide the progress of a request."""
+"""The factor by which the timeouts of large uploads grow once the link has proved slow. Socket buffers hide an upload's
+progress, so a slow one looks like a silent server."""
 
 log = logging.getLogger("kvorum.backup")
 
@@ -67,7 +68,8 @@ class Patience:
     backoff_seconds: float = 0.1
     """The longest pause before the second attempt. It doubles with each attempt."""
     outage_seconds: float = 0
-    """How long attempts go on, whatever their number, once the endpoint is known to be a server."""
+    """For how long after its start a request is retried regardless of `attempts` and `retry_seconds`, to outlast an
+    outage. This applies only once the endpoint has accepted a request, so that a wrong address fails quickly."""
 
 
 class Rejected(StoreError):
@@ -128,9 +130,10 @@ class S3Client:
         return not self._closed.wait(pause * random.uniform(0.5, 1))
 
     def _attempt(self, operation: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Make one request.
+        """Make one request, without retries.
 
-        After a large upload that has taken as long as a timeout, the next one gets longer timeouts.
+        If a large upload takes at least as long as the shorter of the normal timeouts, the next large upload gets
+        timeouts that are SLOW_FACTOR times as long.
         """
         from botocore import exceptions
 

@@ -58,7 +58,8 @@ class Blocks:
             self._store_block()
 
     def read(self, at: int, count: int) -> bytes:
-        """Read `count` bytes at an offset, or fewer at the end. Raises Damaged for a part that was consumed."""
+        """Read `count` bytes at the offset `at`, or fewer at the end. While `is_consuming`, a part's file is closed
+        once all its bytes have been read. Reading from a closed part raises Damaged."""
         end = min(at + count, self.size)
         pieces = []
         while at < end:

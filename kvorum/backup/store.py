@@ -18,7 +18,8 @@ def open_store(
 ) -> Store:
     """Open a directory or `s3://bucket/prefix`. With `create`, a missing directory is created; a bucket never is.
 
-    With `wait`, each request to a bucket outlasts an outage of OUTAGE_SECONDS. `admit` is for a DirectoryStore.
+    With `wait`, each request to a bucket is retried during an outage for up to OUTAGE_SECONDS. In a directory, `admit`
+    is called with a number of bytes before they are written, and can refuse them by raising OSError.
     """
     if is_bucket(location):
         from kvorum.backup.s3 import S3Store

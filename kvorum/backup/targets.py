@@ -1,4 +1,8 @@
-"""Names the points of an archive, and the reasons why one cannot be read."""
+"""Names the points of an archive, and the reasons why one cannot be read.
+
+A *history* is the life of one cluster between two restores; an archive can hold several. Its *generation* is its number
+in the archive, which the flag --history takes.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,8 @@ class ExactPoint(NamedTuple):
     id_prefix: str = ""
     """The first digits of the history's ID, if several histories have this generation."""
     bump_base: int | None = None
-    """The revision to which a restore adds --bump-revision. It needs a `log_index`."""
+    """The revision to which a restore adds --bump-revision. It is part of the point so that all members start at the
+    same revision. It can be set only together with `log_index`."""
 
     @classmethod
     def parse(cls, text: str) -> ExactPoint:
@@ -76,14 +81,16 @@ class Target(NamedTuple):
     log_index: int | None = None
     id_prefix: str = ""
     live: bytes = b""
-    """The ChangePosition.history of the running cluster that is meant, if there is one."""
+    """The history ID (ChangePosition.history) of the running cluster that the user is working with, or empty. That
+    history is preferred if several have the target."""
 
     @classmethod
     def at(cls, point: ExactPoint) -> Target:
         return cls(point.revision, None, point.generation, point.log_index, point.id_prefix)
 
     def within(self, history: str | None) -> Target:
-        """The target in the history that a flag --history names, if any. Raises ValueError."""
+        """A copy of the target that is restricted to `history`, the value of the flag --history. With None, the target
+        itself. Raises ValueError."""
         if history is None:
             return self
         found = re.fullmatch(_HISTORY, history.strip().lower())

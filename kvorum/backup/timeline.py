@@ -3,6 +3,10 @@
     snapshot │ segment │ segment │ m  m  m │ segment │ head
                                       ▲ T
 
+A *history* is the life of one cluster between two restores, and a *chain* is a snapshot and the segments (stored
+batches of changes) that follow it without a gap. A *time mark* (m) is a record among the changes that gives the time of
+those that follow it. A *place* is a revision and a log index. T is the time that is searched for.
+
 The times in the names of the segments are marks that cost no download. Only where these pass T or go back is a segment
 read, for the marks inside it. So a wrong mark in another segment has no effect. Of the snapshots' times only the first
 of an unbroken range is used, because a snapshot can get its time at the end of its upload.
@@ -25,20 +29,21 @@ from kvorum.backup.layout import Point, Segment
 
 
 class Place(NamedTuple):
-    """A state within one history. The fields mean the same as in ExactPoint."""
+    """A state within one history: all changes up to `revision`, and after it those of the log entries up to
+    `log_index`. None stands for all changes before the next revision."""
 
     revision: int
     log_index: int | None = None
 
 
 class Found(NamedTuple):
-    """The bounds between which a time lies, `first` and `last`.
-    None is a place before or after what the archive has."""
+    """The earliest and the latest place at which a time can lie. They are equal if the place is certain. `first` is
+    None if the time may precede what the archive has, and `last` if it may follow that."""
 
     first: Place | None
     last: Place | None
     overruled: bool = False
-    """Whether other times contradict this result, and were taken for those of a wrong clock."""
+    """Whether marks elsewhere in the history contradict this result, and were ignored as those of a wrong clock."""
 
     @property
     def place(self) -> Place | None:
@@ -71,7 +76,8 @@ def locate(archive: Archive, chains: list[Chain], time: float) -> Found | Beyond
 
 
 def unbroken(chains: list[Chain]) -> list[Chain]:
-    """The chains of one history, each extended by the later ones that lie within it."""
+    """Merge the chains of one history into its ranges without a gap. A chain that ends no later than its predecessor is
+    merged into it: the result has the earlier snapshot, and the later chain's end and damage."""
     found: list[Chain] = []
     for chain in chains:
         if found and chain.end.position <= found[-1].end.position:
@@ -101,10 +107,11 @@ class _Range:
         return Found(None if first == _BEFORE else first, None if cut.last == _AFTER else cut.last, cut.overruled)
 
     def _marks(self) -> Iterator[tuple[Place, int]]:
-        """Yield the chain's time marks as (place, milliseconds), beginning with one for its snapshot.
+        """Yield the chain's time marks as (place, milliseconds), beginning with an artificial one for its snapshot.
 
-        The snapshot's recorded time is an upper bound for that first mark, and the last mark before the snapshot a
-        lower one. Changes made during the upload have times in between, which must not count as a step back.
+        The snapshot's true time lies between the last mark before it and its recorded time, which can be the end of its
+        upload. The first mark is lowered within these bounds, so that the changes made during the upload do not look as
+        if a clock had been set back.
         """
         snapshot = self._chain.snapshot
         later = self._later_marks()
@@ -120,6 +127,8 @@ class _Range:
         yield from later
 
     def _later_marks(self) -> Iterator[tuple[Place, int]]:
+        """Yield the marks after the snapshot: the end of each segment, and the end of the chain. The marks inside a
+        segment are downloaded only if it spans the wanted time, or if the time goes back in it."""
         reached = self._chain.snapshot.point
         previous = None
         for segment in self._archive.segments(self._chain):
@@ -132,7 +141,12 @@ class _Range:
         yield Place(self._chain.end.revision), _ms(self._chain.end) + 1  # the range includes its last millisecond
 
     def _inside(self, start: Point, previous: Segment | None, segment: Segment) -> Iterator[tuple[Place, int]]:
-        """The marks from `start`, where `previous` ends, to the end of `segment`."""
+        """Download the changes from `start` to the end of `segment`, and yield their time marks. `previous` is the
+        segment that ends at `start`, or None if the snapshot is there.
+
+        If the first changes have no mark because the preceding mark was in the future (see the module's docstring),
+        their range is recorded in `_unmarked`.
+        """
         snapshot = self._chain.snapshot
         part = self._chain._replace(snapshot=snapshot._replace(point=start), end=segment.end, broken=None)
         first_mark = None
@@ -152,7 +166,7 @@ class _Range:
 
 
 def _last_mark(position: bytes) -> int:
-    """The newest mark before a serialized ChangePosition, or 0."""
+    """The time in milliseconds of the newest mark before a serialized ChangePosition, or 0."""
     return pb.ChangePosition.FromString(position).time_ms
 
 

@@ -1,5 +1,8 @@
 """The versions of one key, read from one history of an archive.
 
+A *history* is the life of one cluster between two restores, and a *chain* is a snapshot and the segments (stored
+batches of changes) that follow it without a gap.
+
 The oldest snapshot and all changes after it are read. A later snapshot is read only where the changes before it are
 missing or damaged. The versions are kept in a temporary SQLite database, as in kvorum.backup.past.
 """
@@ -34,7 +37,8 @@ class Versions:
         )
 
     def newest_first(self, last: int) -> Iterator[tuple[pb.Event, float | None]]:
-        """The versions up to revision `last`, with their times. A snapshot does not record times."""
+        """Yield the versions up to revision `last`, each with its Unix time. The time is None for a version that is
+        known only from a snapshot, which records no times."""
         query = "SELECT event, time FROM versions WHERE revision <= ? ORDER BY revision DESC"
         for event, time in self._table.execute(query, (last,)):
             yield pb.Event.FromString(event), time

@@ -1,5 +1,9 @@
 """Stores the objects of an archive. Each method can be repeated after an error, and is safe beside other writers.
 
+A *history* is the life of one cluster between two restores. It is stored as snapshot files, a *manifest* that describes
+each of them, *segments* (batches of changes), and a *head* that records how far the segments reach. layout.py has their
+names and encodings.
+
 A put is atomic. Snapshots have random names, and the name of a segment or a hash determines its content, so no object
 is ever replaced by a different one, except a head. Any head that was once true stays true, so the last writer may win.
 """
@@ -84,7 +88,11 @@ class Writer:
     def segment(
         self, history: History, after: Position, end: Point, changes: bytes, resume: bytes = b"", *, first: bool = False
     ) -> int:
-        """Store a serialized ChangeList. Returns the size of the object."""
+        """Store `changes`, a serialized ChangeList, as the segment from `after` to `end`. Returns the object's size.
+
+        `resume` is the cluster's serialized ChangePosition at `end`. `first` marks a gap before the segment as
+        intended.
+        """
         payload = gzipped(changes)
         if self.encrypted:
             payload = b"".join(encryption.encrypt(payload, self._recipients))
@@ -96,7 +104,7 @@ class Writer:
         self._store.put(layout.head_name(history), layout.encode_head(history, head), replace=True)
 
     def dated_head(self, history: History, head: Head) -> None:
-        """Store a head without replacing an object."""
+        """Store a head as a new object with its time in the name, for a store that refuses to replace objects."""
         self._put(*layout.encode_dated_head(history, head))
 
     def hash(self, history: History, recorded: RecordedHash) -> None:

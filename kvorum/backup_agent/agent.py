@@ -5,6 +5,10 @@
     record_hash()     after a snapshot, and at an interval
     check_archive()   at an interval: finds lost pieces, and the work of other agents
 
+A *history* is the life of one cluster between two restores. The archive (kvorum.backup) stores it as snapshots, each
+with a *manifest*, as *segments* (batches of changes), and as a *head* that records how far the segments reach, and
+until when nothing else changed. A *chain* is a snapshot and the segments that follow it without a gap.
+
 A *run* is an unbroken reading of the feed. It continues the newest chain of the cluster's own history, whatever other
 clusters have added, if the cluster still has the changes after it. Otherwise it begins at the cluster's current
 position, with an empty segment that marks the gap and with a snapshot. The loss of a segment ends a run, so the next
@@ -45,16 +49,20 @@ from kvorum.backup_agent.failures import Failures, log
 from kvorum.backup_agent.metrics import BackupMetrics
 
 FLUSH_SECONDS = 2.0
-"""How long changes are buffered. The rest of the promised 5 s is for an election and for the upload."""
+"""How long changes are buffered before they are stored. A write should be in the archive within 5 s, and the rest of
+that time is left for a leader election and for the upload."""
 SEGMENT_BYTES = 4 << 20
 CHANGE_BYTES_MIN = 1 << 30
-"""The least size of changes that causes a new snapshot, however small the last one was."""
+"""The minimum of stored changes, in bytes, that triggers an early snapshot. One is taken when the changes since the
+last snapshot exceed both this and that snapshot's size."""
 HASH_SECONDS = 3600.0
 HASH_SHARE = 0.005
-"""The largest part of the time that a member spends on the periodic hashes."""
+"""The largest fraction of the time that a member spends on the periodic HashKV calls. If a call is slow, the interval
+grows beyond HASH_SECONDS."""
 CHECK_SECONDS = 30.0
 CHECK_SHARE = 0.1
-"""The largest part of the time that the agent spends on checking the archive."""
+"""The largest fraction of the time that the agent spends on checking the archive. If a check is slow, the interval
+grows beyond CHECK_SECONDS."""
 
 
 class Member(Protocol):
@@ -108,12 +116,14 @@ class _Run:
     time: float = 0.0
     """The time, by the cluster's clock, up to which nothing changed after `fetched`."""
     now: float = 0.0
-    """The cluster's time when the run was last up to date, or 0 if it has not been since its last snapshot."""
+    """The cluster's time when the run last reached the end of the feed, or 0 if it has not reached it since its last
+    snapshot. It is compared with `snapshot_times` to decide whether a snapshot is due."""
     change_bytes: int = 0
     bytes_at_snapshot: int = 0
     snapshot_wanted: str = ""
     snapshot_times: dict[str, float] = field(default_factory=dict)
-    """The times of the history's snapshots, or of the ends of this run's uploads, by name. Any of them can be wrong."""
+    """The time of each snapshot of the history, by name and by the cluster's clock, which can be wrong. For a snapshot
+    that this run took, it is the end of the upload. The next snapshot is due when none is recent."""
     snapshot_seen_at: float = 0.0
     """When the run last took or noticed a new snapshot, by the monotonic clock."""
     chain: Chain | None = None
@@ -122,8 +132,8 @@ class _Run:
     buffer: bytearray = field(default_factory=bytearray)
     buffered_at: float = 0.0
     open_entry: tuple[int, int] | None = None
-    """The revision and log index of the last fetched change, if its log entry may have more changes to fetch. No
-    segment may end there."""
+    """The revision and log index of the last fetched change, if the same Raft log entry may have more changes that are
+    not fetched yet. No segment is stored while it is set, because a segment cannot end within such an entry."""
     head: Head | None = None
     head_due: float = 0.0
     hash_due: float = 0.0
@@ -158,14 +168,20 @@ class Agent:
         self._dates_heads = False
         self._conflicts: list[int] = []
         self._lock = threading.Lock()
-        """Guards a run's fields about snapshots and holes, and the metric that depends on them."""
+        """The lock for a run's snapshot fields and `has_hole` (the archive has lost stored changes), and for the metric
+        of the newest restorable point, which depends on them."""
         self.history: History | None = None
         """The history of the latest run."""
 
     # ---- changes
 
     def follow(self) -> bool:
-        """Fetch changes once, and store what is due. Returns whether the cluster has more."""
+        """Fetch one batch of changes into the buffer, and store a segment and a head if they are due. Returns whether
+        the caller should call again at once, because more is waiting.
+
+        It first begins a run if there is none, or if the archive has lost some of the run's changes. If the cluster
+        cannot continue from the run's position, it stores the buffer and ends the run.
+        """
         if self._run is None or self._run.has_hole:
             self._run = self._begin()
             self._adopt = False
@@ -196,7 +212,7 @@ class Agent:
         return response.more
 
     def flush(self) -> None:
-        """Store all that has been fetched."""
+        """Store the buffered changes and the head now, unless the buffer may end within a Raft log entry."""
         if self._run is not None:
             self._store_segment(self._run)
             self._store_head(self._run)
@@ -220,11 +236,13 @@ class Agent:
         self._reached(run, end)
 
     def _store_head(self, run: _Run) -> None:
+        """Store a new head, if the run has a snapshot and all fetched changes are stored. A failure is reported and
+        retried later, not raised."""
         if run.snapshot is None or run.buffer or not run.time:
             return
         end = Point(Position.of(run.fetched), run.time)
         head = Head(run.stored.position, end)
-        if head == run.head:  # the cluster is unreachable
+        if head == run.head:  # nothing was fetched since the last head, as when the cluster is unreachable
             return
         try:
             pause = self._put_head(run.history, head)
@@ -238,8 +256,8 @@ class Agent:
         self._reached(run, end)
 
     def _put_head(self, history: History, head: Head) -> float:
-        """Store the head, as a dated one if the store refuses to replace it.
-        Returns the seconds until the next is due."""
+        """Store the head, and return the seconds until the next one is due. If the store refuses to replace the old
+        head, the new one is added as a separate object, and heads are written less often."""
         try:
             self._writer.head(history, head)
         except StoreUnavailable:
@@ -294,6 +312,8 @@ class Agent:
         return run
 
     def _begin_with_snapshot(self, history: History, now: pb.ChangesResponse, reason: str) -> _Run:
+        """Begin a run at the cluster's current position `now`: store an empty segment that marks the gap before it, and
+        ask for a snapshot. `reason` is for the log and the readiness page."""
         self._metrics.readiness.interrupted(f"waiting for a snapshot: {reason}")
         self._mark()
         start = Point(Position.of(now.position), now.complete_ms / 1000)
@@ -301,7 +321,12 @@ class Agent:
         return _Run(history, _Stored(start.position, now.position), now.position, None, snapshot_wanted=reason)
 
     def _history(self, index: Index, now: pb.ChangesResponse) -> tuple[History, Chain | None]:
-        """The history that the cluster's changes belong to, and its newest chain. All agents find the same."""
+        """The history that the cluster's changes belong to, and its newest chain, or None if it has no snapshot.
+
+        It is the newest history with the cluster's history ID. If there is none, or the cluster lacks changes that it
+        has, a history with the next generation number is returned. All agents of a cluster get the same result. Raises
+        ArchiveError if the cluster is unrelated to the archive.
+        """
         id = int.from_bytes(now.position.history, "big")
         known = {snapshot.history for snapshot in index.snapshots} | index.heads.keys()
         own = [each for each in [*known, self.history] if each is not None and each.id == id]
@@ -316,8 +341,11 @@ class Agent:
             history = History(max(history.generation, index.generation) + 1, id)
 
     def _has_diverged(self, history: History, chain: Chain | None) -> bool:
-        """Whether the cluster may lack changes that this history has. That can happen although their IDs are equal,
-        after a return to old copies of the data directories."""
+        """Whether the cluster may lack changes that the archive has for this history. That can happen although the
+        history ID is the same, if the members were started from old copies of their data directories.
+
+        The test is whether the cluster accepts the positions in the chain's snapshot and in the last segment.
+        """
         positions = [pb.ChangePosition.FromString(chain.snapshot.witness)] if chain else []
         listed = self._archive.candidates(chain) if chain else self._archive.listed(history, Position(0))
         for segment, _ in deque(listed, maxlen=1):
@@ -373,7 +401,11 @@ class Agent:
     # ---- snapshots and hashes
 
     def take_snapshot(self) -> bool:
-        """Take a snapshot if one is due. Returns whether it was."""
+        """Take a snapshot if one is due, and return whether one was taken.
+
+        It streams the snapshot from one member into the archive, checks that the cluster's history has not changed
+        meanwhile, and only then writes the manifest. A head, a hash and a check of the archive are due afterwards.
+        """
         run = self._run
         if run is None or run.has_hole:
             return False
@@ -419,12 +451,13 @@ class Agent:
         return True
 
     def _due(self, run: _Run) -> str:
-        """The reason for a regular snapshot, or an empty string."""
+        """Why a new snapshot is due (the interval has passed, or many changes were stored), or "" if none is."""
         snapshot = run.snapshot
         interval = self._policy.snapshot_seconds
         if snapshot is None:
             return ""
-        # The cluster's clock covers the time before this run, and the monotonic clock a cluster's clock that is wrong.
+        # Either clock can make a snapshot due. The cluster's also counts the time before this run began, and the
+        # monotonic one works even if the cluster's is wrong.
         none_is_recent = all(abs(run.now - time) >= interval for time in run.snapshot_times.values())
         if run.now and (none_is_recent or self._clock() - run.snapshot_seen_at >= interval):
             return "the interval has passed"
@@ -439,7 +472,8 @@ class Agent:
         run.snapshot_times = times
 
     def record_hash(self) -> bool:
-        """Record the cluster's hash if that is due. Returns whether it was."""
+        """Store a member's HashKV result in the archive if that is due, and return whether it was due. The result is
+        discarded if the member's history is no longer the run's."""
         run = self._run
         began = self._clock()
         if run is None or run.snapshot is None or began < run.hash_due:
@@ -455,7 +489,8 @@ class Agent:
     # ---- checks
 
     def check_archive(self) -> None:
-        """Look for conflicts and lost pieces if a check is due, and arrange for lost pieces to be replaced."""
+        """If a check is due, look for lost snapshots and segments, and arrange for their replacement. Also report
+        histories that were written at the same time, and write archive.json again if it is missing or damaged."""
         run = self._run
         began = self._clock()
         if run is None or began < run.check_due:
@@ -468,7 +503,17 @@ class Agent:
             run.check_due = self._clock() + max(CHECK_SECONDS, (self._clock() - began) / CHECK_SHARE)
 
     def _check_chain(self, run: _Run) -> Index:
-        """Compare the newest chain of the run's history with what the run has stored."""
+        """List the archive, and update the run to match its history's newest chain. Returns the archive's index (its
+        snapshots and heads), for further checks.
+
+        - If the history has no snapshot left, the run asks for a new one.
+        - If the chain ends before the position that the run has stored, segments were lost. `has_hole` is set, so that
+          follow() begins a new run and fetches those changes again.
+        - Otherwise the run adopts the chain's snapshot, which another agent may have taken.
+
+        A loss is also logged, and shown in the metrics and the readiness. The run is left alone if it is still waiting
+        for its first snapshot, or if another thread has ended it or changed its snapshot during the listing.
+        """
         before = run.snapshot
         stored = run.stored.position
         change_bytes = run.change_bytes
@@ -477,7 +522,7 @@ class Agent:
         snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == run.history]
         chain = self._current_chain(run, snapshots[-1], stored) if snapshots else None
         with self._lock:
-            if run.snapshot is not before or run is not self._run or run.has_hole:  # the listing is out of date
+            if run.snapshot is not before or run is not self._run or run.has_hole:  # the run changed meanwhile
                 return index
             if chain is None:
                 self._metrics.restorable(0, 0)
@@ -501,9 +546,10 @@ class Agent:
         return index
 
     def _current_chain(self, run: _Run, snapshot: Snapshot, stored: Position) -> Chain:
-        """The chain of `snapshot` as it is in the archive now.
+        """The chain of `snapshot` as it is in the archive now. It is cached in `run.chain`.
 
-        While nothing is written, a directory can confirm the last listing without reading all names.
+        The cached chain is reused if it reaches `stored`, the end of the run's last segment, and the store confirms
+        that its objects are unchanged. For a directory, that is cheaper than a new listing.
         """
         chain = run.chain
         is_complete = chain is not None and chain.snapshot == snapshot and chain.end.position >= stored
@@ -536,6 +582,7 @@ def _is_own(cluster: Source | Member, position: pb.ChangePosition) -> bool:
 
 
 def _entry_of(changes: bytes, number: int) -> tuple[int, int] | None:
-    """The revision and log index of one change in a serialized ChangeList, or None if that change has events."""
+    """The revision and log index of the change at index `number` of a serialized ChangeList. None if that change
+    consists of key events, which carry no log index."""
     change = pb.ChangeList.FromString(changes).changes[number]
     return None if change.events else (change.revision, change.index)

@@ -109,8 +109,8 @@ class BackupMetrics:
             self._values[CONFLICTS][""] = histories
 
     def collect(self) -> Iterator[prometheus_client.Metric]:
-        """Yield the metrics, as a collector of prometheus_client does.
-        That library's Counter would add `_created` series."""
+        """Yield the metrics, as a collector of prometheus_client does. The library's own Counter class is not used,
+        because it would add `_created` series."""
         from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
         with self._lock:

@@ -1,8 +1,9 @@
 """Whether the backup agent is backing up now, for its page /readyz.
 
-It is ready while it keeps extending a restorable chain, and no task that stores the cluster's data is failing. An idle
-cluster counts too, because its chain is extended by heads. Each extension counts for a limited time, so an agent whose
-request hangs stops being ready without any failure.
+It is ready while it keeps extending a restorable chain (a snapshot and all changes after it), and no task that stores
+the cluster's data is failing. An idle cluster counts too: the agent then extends the chain by recording that nothing
+has changed. Each extension counts for a limited time, so an agent whose request hangs stops being ready without any
+failure.
 """
 
 from __future__ import annotations

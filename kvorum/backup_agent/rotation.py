@@ -65,7 +65,11 @@ class Rotation:
                 self._remove(stored, "it is unfinished")
 
     def verify(self) -> None:
-        """Find the newest intact snapshot. Call it before the transfer, which a member abandons if it pauses."""
+        """Find the newest intact snapshot, and record the others as those that make_room() may remove.
+
+        This reads whole files, so call it before the download of the new snapshot begins: a member abandons a download
+        that pauses.
+        """
         files = self._files("*.db")
         good = next((stored for stored in reversed(files) if self._is_intact(stored.path)), None)
         newer = files[files.index(good) + 1 :] if good else files
@@ -74,8 +78,9 @@ class Rotation:
         self._dispensable = [stored for stored in files if stored not in spared]
 
     def make_room(self, count: int) -> None:
-        """Remove old snapshots to make space for a new one of `count` bytes. If it cannot fit anyway, no snapshot is
-        removed for its sake."""
+        """Remove the oldest snapshots until a new one of `count` bytes fits, and leaves the members on this disk the
+        free space that they want. If it cannot fit anyway, snapshots are removed only for the members' sake, and
+        OSError is raised."""
         need = self._space.need
         free = self._space.free_bytes()
         fits = free + sum(stored.freed_bytes for stored in self._dispensable) - count >= need.least
@@ -83,8 +88,8 @@ class Rotation:
         self._space.check(count)
 
     def expire(self, newest: Path, before: float) -> None:
-        """Remove the snapshots that are older than the time `before`, and then those whose space a member wants.
-        `newest` always stays."""
+        """Remove the snapshots that are older than the Unix time `before`. Then remove more, oldest first, while a
+        member on this disk has less free space than it wants. The file `newest` always stays."""
         for stored in self._files("*.db"):
             if stored.path != newest and stored.modified < before:
                 self._remove(stored, "it has expired")
@@ -109,8 +114,8 @@ class Rotation:
         return sorted(found)
 
     def _is_intact(self, path: Path) -> bool:
-        """Whether the snapshot has a correct checksum.
-        Without one, a file that was cut off at a page's end would pass."""
+        """Whether the snapshot ends with a correct checksum. A file without a checksum does not count as intact,
+        because it may have been cut off at a page boundary."""
         try:
             with open(path, "rb") as file:
                 snapshot_file.verified(file.fileno())

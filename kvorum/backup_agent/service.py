@@ -28,7 +28,8 @@ from kvorum.backup_agent.space import MemberSpace
 POLL_SECONDS = 0.25
 RETENTION_SECONDS = 600.0
 SPACE_SECONDS = 30.0
-"""How often the members are asked what they need on the disk of an archive that is a directory."""
+"""How often the agent asks the members how much free space they need, if the archive is a directory and so may share
+their disk."""
 FOLLOW_RETRY_SECONDS_MAX = 0.5
 RETRY_SECONDS_MAX = 15.0
 STOP_SECONDS = 3.0
@@ -42,7 +43,8 @@ _FINAL = (*NOT_PERMITTED, errors.AuthFailed, errors.VersionMismatch)
 def await_archive(
     location: str, metrics: BackupMetrics, should_stop: Callable[[], bool], space: MemberSpace | None = None
 ) -> Archive | None:
-    """Open an archive as soon as its store is available, or return None if `should_stop()` first."""
+    """Open an archive, and retry every second while its store is unavailable. Returns None if `should_stop()` becomes
+    true first."""
     failures = Failures(metrics, time.monotonic)
     while not should_stop():
         store: Store | None = None
@@ -124,6 +126,8 @@ class Service:
             self._stopping.set()
 
     def _follow(self) -> None:
+        """Back up the cluster's changes until the service stops. Then fetch the remaining ones for up to STOP_SECONDS,
+        and store them."""
         try:
             self._repeat("changes", self._follow_step, FOLLOW_RETRY_SECONDS_MAX)
             deadline = time.monotonic() + STOP_SECONDS
@@ -138,7 +142,7 @@ class Service:
 
     def _follow_step(self) -> float:
         if self._space is not None and not self._following.is_set():
-            self._source.connect()  # finds the timeouts that these machines need
+            self._source.connect()  # first, so that the connector adapts its timeouts to slow machines
             with _disk_errors(self._space):
                 self._space.measure()
         try:
@@ -170,8 +174,8 @@ class Service:
         self._store.clean_up((layout.SNAPSHOTS, layout.CHANGES))
 
     def _once_following(self, task: Task, work: Callable[[], object], pause: float, retry_seconds_max: float) -> None:
-        """Repeat `work`, but only once the agent follows the cluster.
-        Before that, the archive may yet turn out to be another cluster's."""
+        """Call `work` every `pause` seconds, but only after the agent has begun to fetch the cluster's changes. Before
+        that, the archive may yet turn out to be another cluster's."""
 
         def step() -> float:
             if not self._following.is_set():
@@ -182,7 +186,12 @@ class Service:
         self._repeat(task, step, retry_seconds_max)
 
     def _repeat(self, task: Task, step: Callable[[], float], retry_seconds_max: float) -> None:
-        """Call `step`, which returns the pause before its next call, until the service stops."""
+        """Call `step`, which returns the pause before its next call, until the service stops.
+
+        A failure is reported, and retried with a pause that doubles up to `retry_seconds_max`. Errors that need the
+        operator are raised: a refused user or version and, before the first changes were fetched, wrong settings or a
+        cluster of too old a release.
+        """
         pause = 0.0
         retry_seconds = 0.0
         while not self._stopping.wait(pause):
@@ -194,7 +203,7 @@ class Service:
                 if isinstance(error, _FINAL):
                     raise
                 if not self._following.is_set():
-                    if _is_older_release(error):  # later, it may be a member that returns
+                    if _is_older_release(error):  # final only at the start: later, one old member may have rejoined
                         raise errors.ChangesUnsupported from error
                     if _is_misconfigured(error):
                         raise

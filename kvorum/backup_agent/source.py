@@ -22,11 +22,13 @@ POLL_TIMEOUT = 1.5
 """How long the agent waits for changes before it tries another member. It doubles with each timeout, for slow links."""
 TIMEOUT = 30.0
 HOLD_SECONDS = 1.0
-"""How often a member is told to keep a snapshot that is not being read. It gives up after 30 election timeouts."""
+"""How often the agent tells a member to keep a snapshot open while its download is paused. Without such a request, the
+member abandons the snapshot after 30 election timeouts."""
 
 
 class ClusterSource:
-    """The agent's Source for a real cluster. It uses `endpoints`, and the members that the cluster advertises."""
+    """Reads the changes and snapshots of a real cluster, as the agent's Source (agent.py). It connects to `endpoints`,
+    and to the members that the cluster advertises."""
 
     def __init__(self, endpoints: Sequence[str], connector: Connector) -> None:
         self._given = list(endpoints)
@@ -53,10 +55,10 @@ class ClusterSource:
         return response
 
     def began_empty(self, revision: int) -> bool:
-        """Whether the history of the cluster, which is at `revision`, began without data.
+        """Whether the cluster, which is at `revision`, was started without data and not from a backup.
 
-        A cluster knows the times of exactly the revisions that were made in its current history, and revision 2 is the
-        first write.
+        A cluster knows the times of exactly the revisions that were made since it was created or restored. Revision 2
+        is the first write, so the cluster began empty if it knows that revision's time, or has not reached it.
         """
         (first_write,) = self._connected().revision_times([2], timeout=TIMEOUT)
         return revision < 2 or first_write is not None
@@ -69,7 +71,7 @@ class ClusterSource:
             yield member
 
     def stop(self) -> None:
-        """End a snapshot that is being read. Thread-safe."""
+        """Make any snapshot download fail at its next chunk, because the agent is stopping. Thread-safe."""
         self._stopping.set()
 
     def close(self) -> None:

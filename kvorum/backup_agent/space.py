@@ -33,7 +33,8 @@ from kvorum.wire import Method
 RESERVE_BYTES = 64 << 20
 """The least disk space that a member keeps free, and also the size of a WAL segment."""
 MATCH_BYTES = 16 << 20
-"""How far a member's free space may differ from this disk's and still match: other programs write and delete too."""
+"""How far the free space that a member reports may differ from this disk's, for the two to count as the same disk. They
+are not measured at the same instant, and other programs write and delete too."""
 MATCH_ATTEMPTS = 3
 """How often the free space is compared before a member counts as being on another disk."""
 
@@ -62,7 +63,8 @@ def need_of(status: pb.StatusResponse) -> Need:
         # With much free space, a member reports the reserve of the largest store instead of its own.
         reported = int(metrics[_FREE.format("data")] - headroom)
         reserved = min(max(reported, RESERVE_BYTES), RESERVE_BYTES + 2 * store)
-    # The grown store must not be reported either: neither for its reserve, nor for the space of a peer's snapshot.
+    # `wanted` avoids a warning of a full disk even after the store has grown. The grown store needs a larger reserve,
+    # or space to receive a peer's snapshot, whichever is more.
     return Need(reserved + growth, growth + max(reserved, store) + growth + 2 * DISK_SPARE_BYTES, data)
 
 
@@ -80,7 +82,11 @@ class MemberSpace:
         self.need = Need()
 
     def measure(self) -> None:
-        """Update `need`. Raises KvorumError if no member responds, and OSError."""
+        """Ask every member for its status, and set `need` to the total need of those that share this disk.
+
+        A member on this machine that does not respond is assumed to need as much as the neediest one that does. Raises
+        KvorumError if no member responds, and OSError.
+        """
         needs: list[Need] = []
         sharing: list[Need] = []
         silent = 0
@@ -125,7 +131,7 @@ class MemberSpace:
         return free_bytes(self.directory)
 
     def is_short(self) -> bool:
-        """Whether the next snapshot would leave a member less than it wants."""
+        """Whether one more snapshot would leave less free space than the members on this disk want (Need.wanted)."""
         return self.free_bytes() < self.need.wanted + self.need.snapshot
 
     def check(self, count: int) -> None:
