@@ -61,8 +61,8 @@ def create(console: Console, secret: str) -> Guard:
 
 
 def _name(key: bytes) -> str:
-    """A key as printable text for a page. A space is escaped where it could be overlooked: at either end of a level, or
-    beside another space."""
+    """A key as printable text for a page. A space is escaped where it could be overlooked: at either end of the key,
+    beside a slash, or beside another space."""
     text = printable(key, NAME_BYTES_SHOWN)
     if len(key) > NAME_BYTES_SHOWN:
         text = text.removesuffix("\\...") + "…"
@@ -70,7 +70,7 @@ def _name(key: bytes) -> str:
 
 
 def _typed(key: bytes) -> str:
-    """A key as the text of an input field, which is taken literally. Empty if a field cannot hold the key."""
+    """A key as the text of an input field, which has no escapes. Empty if the key is not printable UTF-8."""
     text = key.decode(errors="surrogateescape")
     return text if text.isprintable() else ""
 

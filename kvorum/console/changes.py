@@ -23,15 +23,19 @@ pages = Blueprint("changes", __name__)
 
 @dataclass
 class Draft:
-    """The state of the editor. Without a `key`, the user types a name, which continues the parameter `prefix`."""
+    """The state of the editor.
+
+    `base` is the mod revision on which the edit is based, or 0 if the key does not exist. `form` is one of
+    editor.FORMS. If `key` is empty, the user types a name, which is appended to the URL parameter `prefix`.
+    """
 
     key: bytes
     base: int
     text: str
     form: str
     has_lease: bool
-    """Whether the key had a lease at the mod revision `base`.
-    Saving compares that revision, so the lease cannot end unnoticed."""
+    """Whether the key had a lease at the mod revision `base`. If saving then finds that the key has changed and has no
+    lease, the editor warns the user of the loss."""
     lost_lease: bool = False
 
     def page(self, **more: Any) -> str:
@@ -78,6 +82,8 @@ def save() -> ResponseReturnValue:
 
 
 def _save(draft: Draft, value: bytes) -> ResponseReturnValue:
+    """Write the value and redirect to the key's page. It shows the editor again instead if the key has changed since
+    `draft.base`, or if valid JSON would become invalid and the user has not confirmed that."""
     key = draft.key or raw("prefix") + request.form.get("name", "").encode()
     if draft.base and "invalid" not in request.form:
         present = _present(key)

@@ -21,8 +21,8 @@ WAIT_SECONDS = 0.8
 
 
 class Chart(NamedTuple):
-    """A chart of one figure over time.
-    `lines` are the points of SVG polylines; an unknown figure leaves a gap between them."""
+    """A chart of one figure over time. Each of `lines` is the `points` attribute of an SVG polyline. A sample in which
+    the figure is unknown ends one line, and leaves a gap before the next."""
 
     title: str
     latest: str

@@ -53,8 +53,9 @@ def epoch() -> Epoch:
     """A value that changes whenever the cluster may have been restored. It is part of the key of every cache, because a
     restored cluster uses the same revisions for other values.
 
-    No response identifies a restore, but each one restarts the members. So an epoch begins with each new instance ID; a
-    load balancer alternates between known ones. etcd has no such ID, but its restart ends the connection.
+    No response identifies a restore, but each restore restarts the members, and a restarted member has a new instance
+    ID. The epoch counts the IDs seen so far, so that it stays the same while a load balancer alternates between known
+    members. etcd has no such ID, so there the connection stands in for it: a restart ends it.
     """
     if "epoch" not in g:
         shared = console()
@@ -67,10 +68,11 @@ def epoch() -> Epoch:
 
 
 def throttled(name: Hashable, read: Callable[[Callable[[], None]], T], seconds: float) -> T | None:
-    """The latest result of a background read (Throttle.get), or None until there is one. The page's template finds the
-    result's age in `g.age`.
+    """Run an expensive `read` in the background if it is due, wait up to `seconds`, and return the latest result under
+    `name`, or None until there is one (Throttle.get). The result's age goes into `g.age`, for the page's template.
 
-    A result outlives its connection, which a proxy can replace during every long read. The next read corrects it.
+    Results are kept for each epoch(), but regardless of its connection: a proxy can replace that during every long
+    read, and no result would ever be shown. The next read corrects a stale one.
     """
     throttle = console().throttle
     name = (epoch()._replace(connection=None), name)
@@ -122,8 +124,8 @@ def folder_of(key: bytes) -> bytes:
 
 
 def levels(name: bytes) -> list[tuple[bytes, bytes]]:
-    """Split a key or a prefix at its slashes, into pairs of a level and the whole name up to that level's end. If there
-    are many levels, all but the last few are merged into the first."""
+    """Split a key or a prefix after its slashes, for breadcrumb links. Each pair has one part, and the whole name up to
+    that part's end: b"a/b" gives (b"a/", b"a/") and (b"b", b"a/b"). Beyond eight parts, the leading ones are merged."""
     ends = [at + 1 for at, byte in enumerate(name) if byte == ord("/") and at + 1 < len(name)][-7:]
     ends = [*ends, len(name)] if name else []
     return [(name[start:end], name[:end]) for start, end in zip([0, *ends], ends, strict=False)]

@@ -13,7 +13,7 @@ must be tracked, because a browser turns every line break into CRLF."""
 
 
 def editable(value: bytes) -> tuple[str, str]:
-    """The text for an editor, and its form."""
+    """The text with which the editor shows `value`, and the one of FORMS that the text is in."""
     text = as_text(value)
     if text is not None and "\r" not in text:
         return text, "text"
@@ -27,10 +27,10 @@ def _hexadecimal(value: bytes) -> str:
 
 
 def converted(text: str, form: str, wanted: str) -> tuple[str, str]:
-    """Convert the editor's text to the `wanted` form, or else to one that keeps its bytes.
-    Returns the text and its form.
+    """Convert the editor's text from `form` to `wanted`, and return the new text and its form.
 
-    Only a change between "text" and "crlf" changes the value. Raises ValueError.
+    Hexadecimal digits are converted to whichever form preserves their bytes, which can be "hex" again. Only a change
+    between "text" and "crlf" changes the value. Raises ValueError for invalid hexadecimal digits.
     """
     if wanted == "hex":
         return _hexadecimal(edited(text, form)), wanted

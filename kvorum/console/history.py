@@ -103,7 +103,8 @@ def timeline() -> str:
 
 @pages.get("/moment")
 def moment() -> ResponseReturnValue:
-    """Redirect to the keys as they were at a revision or a time. Forms hold only text, so the prefix is hexadecimal."""
+    """Redirect to the listing of a prefix as it was at the revision or time in the parameter `at`. The prefix comes in
+    hexadecimal, in the parameter `encoded`, because an HTML form cannot hold arbitrary bytes."""
     try:
         prefix = bytes.fromhex(raw("encoded").decode())
     except ValueError:

@@ -1,4 +1,7 @@
-"""The pages that show keys: a level, one key, and the downloads."""
+"""The pages that show keys: a level, one key, and the downloads.
+
+Slashes divide keys into folders. A *level* is the listing of the keys and folders directly below a prefix.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +39,11 @@ def _lister(client: Client, is_etcd: bool, epoch: Hashable) -> Lister:
 
 @pages.before_app_request
 def _read_again() -> None:
-    """Bypass the caches and pauses when the user loads a page. They are meant for the refreshes of an open page.
+    """Get fresh data when the user navigates to a page. Caching is meant for an open page's automatic refreshes.
 
-    The sizes of folders are the exception, because browsing would otherwise keep the cluster busy.
+    For this module's pages, it clears the cached previews and values. For other pages, it makes the throttled
+    background reads due at once. The sizes of folders stay throttled, because browsing would otherwise keep the cluster
+    busy.
     """
     if request.headers.get("Sec-Fetch-Mode") != "navigate":
         return
@@ -117,7 +122,8 @@ def _leased(client: Client, prefix: bytes, revision: int, check: Callable[[], No
 
 @pages.get("/exporting")
 def exporting() -> ResponseReturnValue:
-    """Show the page that starts an export's download, and lists what it omits. Both are read at the same revision."""
+    """Show the page that starts an export's download, and lists the keys with leases, which the export omits. The
+    export and that list are read at the same revision."""
     client = console().client
     prefix = raw("prefix")
     revision = number("rev")

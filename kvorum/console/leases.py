@@ -2,7 +2,8 @@
 
 The cluster does not know locks. They are recognized by their keys, which are named after their leases and have no value
 but a tag (kvorum.recipes.queue). With values, the same keys can be an election or a service's registrations, so the
-page then gives their order, and does not say that anybody waits.
+page then gives their order, and does not say that anybody waits. An *entry* is such a key, and a *group* is
+the entries of one folder (a prefix that ends with a slash).
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ WAIT_SECONDS = 0.8
 
 
 class Lease(NamedTuple):
-    """A lease as the page shows it. `left_seconds` is not counted down, because a renewal may follow. `key_count` is
-    None if the user may not read its keys."""
+    """A lease as the page shows it. `left_seconds` is the TTL when it was read; the page does not count it down,
+    because a renewal may follow. `key_count` is None if the user may not read the lease's keys."""
 
     left_seconds: int
     id: int
@@ -56,8 +57,11 @@ class Entry(NamedTuple):
 
 
 class Group(NamedTuple):
-    """The entries of a folder, oldest first. `oldest` is the key for which the other contenders of a lock wait. It can
-    be any key below the prefix, and is empty if it is unknown."""
+    """The entries of one folder, such as the contenders of a lock. `entries` are the oldest few of `total`.
+
+    `oldest` is the first-created key below `prefix`, or empty if it is unknown. For a lock, all other contenders wait
+    for that key, even if it is not one of the entries.
+    """
 
     prefix: bytes
     entries: list[Entry]

@@ -1,4 +1,8 @@
-"""One page of the keys and folders below a prefix, with their counts, sizes and the beginning of their values."""
+"""One page of the keys and folders below a prefix, with their counts, sizes and the beginning of their values.
+
+Slashes divide keys into folders. A *name* is a key, or a folder's prefix up to and including its slash. A *preview* is
+the beginning of a value, as the listing shows it.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +23,11 @@ from kvorum.wire import Method
 
 PAGE_NAMES = 100
 SKIPPED_KEYS_MAX = 500
-"""How many keys of a folder are read past, where there is no `ls`, before a new request skips the rest. Up to this
-number, reading is cheaper than that round trip."""
+"""How many keys inside one subfolder Lister._walk() reads and discards before it starts a new request after that
+subfolder. Up to this number, reading them is cheaper than the extra round trip."""
 FETCHED_BYTES_MAX = 4 << 20
-"""How many bytes of values one request fetches for their previews. The page's next refresh continues."""
+"""How many bytes of values are fetched for previews while one page is rendered. The page's next refresh fetches more of
+the missing previews."""
 FETCHED_TOGETHER = 8
 PREVIEWS_MAX = 2000
 FOLDERS_MAX = 100_000
@@ -83,8 +88,8 @@ class Lister:
         return Page(rows, total, following, partial)
 
     def _names(self, prefix: bytes, first: bytes) -> tuple[list[bytes], bool]:
-        """Read the names with the List request, as `ls` does, and return them with the response's `partial`. A cursor
-        is the key at which the listing continues."""
+        """Read more than a page of names from `first` on, or all that remain, with kvorum's List request. Returns them,
+        and whether the user may read only a part of the range."""
         request = pb.ListRequest(prefix=prefix, cursor=first)
         names: list[bytes] = []
         while True:
@@ -96,11 +101,11 @@ class Lister:
             request.cursor = page.cursor
 
     def _walk(self, prefix: bytes, first: bytes, revision: int) -> Iterator[bytes]:
-        """Yield the names below `prefix` by streaming its keys.
-        This is for etcd and past revisions, which have no `ls`.
+        """Yield the names below `prefix`, from `first` on, by streaming its keys. This is for etcd and for past
+        revisions, where kvorum's List request is not available.
 
-        In a large folder it abandons the stream, and starts another after that folder. A read with a limit would count
-        the whole range each time.
+        In a large subfolder it abandons the stream, and starts another after that subfolder. Range reads with a limit
+        are not used, because each would count the whole range.
         """
         start, end = txn.prefix_range(prefix)
         start = max(start, first)
@@ -138,6 +143,8 @@ class Lister:
         return [kv for call in calls for kv in call.result().kvs]
 
     def _keys(self, names: list[bytes], revision: int) -> list[Key]:
+        """The rows of these keys. Missing previews are fetched and cached, up to about FETCHED_BYTES_MAX of values; the
+        remaining rows have none."""
         keys = {kv.key: self._key(kv) for kv in self._get(names, revision, keys_only=True)}
         unknown = [key.name for key in keys.values() if key.preview is None]
         fetched_bytes = 0
@@ -161,7 +168,8 @@ class Lister:
 
 
 def usage(client: Client, folder: bytes, check: Callable[[], None]) -> dict[bytes, Usage]:
-    """What `du` counts for the folder and for each folder directly in it, by name."""
+    """The key counts and sizes of `folder` and of each folder directly in it, by name, as `kvorumctl du` reports them.
+    `check` is called during the scan, and can raise to abandon it."""
     folders: dict[bytes, Usage] = {}
 
     def add(child: Usage) -> None:

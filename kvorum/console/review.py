@@ -4,6 +4,9 @@
                         ▲   └────▶ stopped ─┐
                         └──────confirm──────┘
 
+A *plan* (kvorum.undo) lists the writes that the deletion or undo would make. The user sees it first, and then confirms
+it.
+
 The rules about conflicts and leases are those of kvorum.undo.
 """
 
@@ -96,7 +99,7 @@ class Review:
 
 _reviews: dict[str, Review] = {}
 _lock = threading.Lock()
-"""Guards `_reviews` and their plans. A running plan belongs to its worker."""
+"""The lock for `_reviews` and their plans. While a plan is being applied, only its worker thread may use it."""
 
 
 def respond(make: Callable[[], Review]) -> ResponseReturnValue:
@@ -131,8 +134,11 @@ def _show(make: Callable[[], Review], changed: str = "") -> str:
 
 
 def _confirm(id: str, *, skip_conflicts: bool, accepts_rewrites: bool) -> None:
-    """Apply the plan in a thread, and wait up to WAIT_SECONDS.
-    Does nothing if it has expired, is running or is done."""
+    """Apply the plan with this ID in a thread, and wait up to WAIT_SECONDS for it.
+
+    Does nothing if the plan is no longer kept, is running, or has succeeded. If the cluster may have been restored and
+    no longer has the state that was shown, the plan is discarded instead.
+    """
     present = epoch()
     with _lock:
         review = _reviews.get(id)
@@ -151,8 +157,9 @@ def _confirm(id: str, *, skip_conflicts: bool, accepts_rewrites: bool) -> None:
 
 
 def _has_same_base(review: Review) -> bool:
-    """Whether the cluster's history has the state that was shown. A restored cluster could pass the plan's comparisons
-    with other values."""
+    """Whether the cluster, read at the revision at which the plan was made, still has the keys and values that the user
+    was shown. The plan's own revision checks are not enough, because a restored cluster can have other values at the
+    same revisions."""
     try:
         if not run(console().client, review.plan._fits_cluster()):
             return False
@@ -173,7 +180,11 @@ def _digest(found: list[pb.KeyValue | None]) -> bytes:
 
 
 def _state(id: str, make: Callable[[], Review]) -> ResponseReturnValue | None:
-    """The progress or the outcome of a confirmed plan. None if it has expired."""
+    """The response for a confirmed plan: its progress, a redirect to its result, or its error. None if the plan is no
+    longer kept, or was not confirmed.
+
+    If a deletion has met a conflict before it wrote anything, a new plan from `make` is shown instead.
+    """
     with _lock:
         review = _reviews.get(id)
         if review is None or review.worker is None:

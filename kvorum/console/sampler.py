@@ -75,8 +75,8 @@ class Sampler:
         self._thread.join()
 
     def watch(self, seconds: float) -> None:
-        """Note that a page shows the cluster, which speeds the surveys up.
-        Waits up to `seconds` if the latest one is old."""
+        """Note that a page shows the cluster, so that the next survey comes after INTERVAL_SECONDS instead of
+        UNWATCHED_SECONDS. If there is no recent survey, wait up to `seconds` for one."""
         if self.latest is not None and time.time() - self.latest.time > 2 * INTERVAL_SECONDS:
             self._has_result.clear()
         self._wanted.set()

@@ -29,10 +29,10 @@ class Row(NamedTuple):
 
 @pages.get("/search")
 def results() -> str:
-    """Run one step of a search, and render its matches.
+    """Search for about STEP_SECONDS, and render the matches with a link that continues the search.
 
-    The URL parameter `rev` is the past revision that the user chose. `pinned`, `from`, `searched` and `found` continue
-    a search.
+    The URL parameter `rev` is the past revision that the user chose, if any. The link adds `pinned` (the revision being
+    searched), `from` (the next key), and the running totals `searched` and `found`.
     """
     text = raw("text")
     try:

@@ -43,8 +43,8 @@ class Throttle:
     def get(self, name: Hashable, read: Callable[[Callable[[], None]], T], seconds: float) -> T | None:
         """The latest result of the read with this name, or None until there is one. Raises the error of its last run.
 
-        If the read is due, this starts it and waits up to `seconds`. A long read calls its argument now and then, which
-        raises Abandoned.
+        If the read is due, this starts `read` in a thread, and waits up to `seconds` for it. `read` gets a function to
+        call now and then, which raises Abandoned once no page has asked for the result for ABANDONED_SECONDS.
         """
         with self._lock:
             entry = self._reads.pop(name, _Read())
@@ -80,6 +80,9 @@ class Throttle:
             self._reads.clear()
 
     def _run(self, entry: _Read, read: Callable[[Callable[[], None]], Any]) -> None:
+        """Run `read`, store its result or error in `entry`, and set when it is due again. After a success, the pause is
+        PAUSE_FACTOR times the read's duration, and at least PAUSE_SECONDS_MIN."""
+
         def check() -> None:
             if monotonic() - entry.asked_at > ABANDONED_SECONDS:
                 raise Abandoned

@@ -40,7 +40,8 @@ class Ticket:
 
 
 def _peer_user(environ: WSGIEnvironment) -> int | None:
-    """The owner of the connection's other end. Only an established socket counts: a closed one is listed as root's."""
+    """The user ID of the process at the other end of the request's loopback connection, or None if it is unknown. Only
+    an established socket counts, because the kernel lists a closed one as root's."""
     if environ["REMOTE_ADDR"] != "127.0.0.1":
         return None
     ends = [f"{_LOOPBACK}:{int(environ[port]):04X}" for port in ("REMOTE_PORT", "SERVER_PORT")]

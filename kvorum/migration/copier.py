@@ -14,6 +14,8 @@ expects. So each step is atomic, and a transaction whose response was lost is ne
 copiers, the one that started last continues, and the other stops. (A position in a local file could be ahead of or
 behind the target after a crash, and would tie the migration to one machine.)
 
+The *feed* is the watch on the source that delivers its changes.
+
 A source transaction stays atomic in the target: a step contains one or more whole revisions. A revision is split only
 if it exceeds the target's limits.
 
@@ -44,21 +46,22 @@ from kvorum.wire import Method
 
 STEP_KEYS = 1000
 STEP_BYTES = 512 << 10
-"""The size of keys and values at which a step is written. It is also written when it has STEP_KEYS keys."""
+"""The size of keys and values at which the collected changes are written to the target as one transaction. They are
+also written when they reach STEP_KEYS keys."""
 OPS_MAX = 128
 """The most operations in a transaction."""
 GROUP = 64
 """How many operations go into each nested transaction, if a step has too many for one transaction.
 
-A nested transaction can have as many operations as its parent leaves unused. That allows 63 groups of 64 operations,
-plus the put of the position.
+etcd limits a nested transaction to OPS_MAX minus the number of its parent's operations. So a parent with 63 nested
+transactions and the put of the position leaves 64 operations to each.
 """
 SAVE_SECONDS = 5.0
 """The interval of position writes while no key changes. These writes are also how a copier detects that it was
 replaced."""
 SILENT_FEEDS_MAX = 3
-"""The number of silent feeds in a row after which all keys are compared again. The fault is then not in their
-connections."""
+"""How many feeds in a row may time out without an event, although the source has newer revisions, before the copier
+starts over and compares all keys. A new connection has then evidently not helped."""
 
 Changes = Mapping[bytes, pb.KeyValue | None]
 """The new state of each changed key, or None if the key was deleted."""
@@ -150,7 +153,7 @@ class Copier:
         """
         self.close()
         head = self.count(self.source)
-        others = self.count(self.target).count  # count first: if no position is found below, none was counted
+        others = self.count(self.target).count  # before reading the position, so a new one is not counted as data
         found = self.target.call(Method.RANGE, pb.RangeRequest(key=self._key))
         if found.header.cluster_id == head.header.cluster_id:
             raise Stop("the source and the target are the same cluster")
@@ -173,6 +176,8 @@ class Copier:
             self._start_over()
 
     def _taken_over(self, position: Position, fresh: Position) -> Position:
+        """The position from which this copier continues, given the `position` stored in the target. `fresh` is the one
+        for a start from scratch. Raises Stop if the stored migration is finished, or has another source."""
         remedy = f"To start over, delete {self._key.decode(errors='backslashreplace')} in the target"
         if position.finished and not self._began:  # otherwise only the response to our own finish() was lost
             raise Stop(f"this migration was finished at revision {position.revision}. {remedy}")
@@ -197,7 +202,8 @@ class Copier:
             self._feed = None
 
     def _start_over(self) -> None:
-        """Compare all keys again."""
+        """Reset the position to the first key and the source's current revision, so that the next steps compare all
+        keys again."""
         self.leases.forget()
         head = self.count(self.source)
         self.keys = self.left = head.count
@@ -230,7 +236,8 @@ class Copier:
             self._start_over()
 
     def renew_leases(self) -> bool:
-        """Reset every lease to its full TTL. False if the target has lost one: then all keys are compared again."""
+        """Reset every lease at the target to its full TTL. Returns False if the target has lost a lease; the copier
+        then starts over, and its next steps compare all keys again."""
         self.leases.renew(everything=True)
         if self.leases.expired or self.leases.revoked:
             self._start_over()
@@ -286,7 +293,12 @@ class Copier:
             self.position = position
 
     def _has_arrived(self, wait: float) -> bool:
-        """Whether there is a revision to apply. Waits for one up to `wait` seconds."""
+        """Whether a revision is waiting in `_arrived`. If none is, read the feed for up to `wait` seconds, opening it
+        first if needed.
+
+        A feed that stays silent for too long although the source has newer revisions is closed, so that the next call
+        opens another. After SILENT_FEEDS_MAX of them it raises Compacted, which makes step() start over.
+        """
         if self._arrived:
             return True
         if self._feed is None:
@@ -359,6 +371,8 @@ class Copier:
             self._write({key: changes[key] for key in keys[half:]}, position)
 
     def _commit(self, changes: Changes, position: Position) -> None:
+        """Write the changes and the new position in one transaction, on condition that the target still has the
+        position that this copier last saw. Raises Stop or Unavailable if it has another."""
         position = position._replace(writes=self.position.writes + 1)
         text = position.encode()
         known = txn.create(self._key) == 0 if self._saved is None else txn.value(self._key) == self._saved

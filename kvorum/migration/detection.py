@@ -41,9 +41,10 @@ _OUTAGE_STATUSES = (b"429", b"502", b"503", b"504")
 
 
 def serves_only_json(url: Url, seconds: float) -> bool:
-    """Whether the URL serves etcd's JSON API, but no gRPC. `seconds` limits each silence of the server.
+    """Whether the URL serves etcd's JSON API, but no gRPC. `seconds` limits each wait for the server.
 
-    Sets `url.dialed_host`. The addresses of a name rotate, so a detection after a failure tries another member.
+    It sets `url.dialed_host` to the IP address that responded. If the host name has several, they are tried in
+    rotation, so the next call after a failure tries another member.
 
     Raises:
       Unavailable, Ambiguous: the URL is of no use now.
@@ -74,6 +75,8 @@ def _addresses(url: Url) -> list[str]:
 
 
 def _serves_grpc_at(url: Url, address: str, seconds: float) -> bool:
+    """Send a gRPC probe to one IP address of the URL. Returns True for a gRPC response, and False if the server
+    declines gRPC (see the module's docstring). Raises Unavailable or Ambiguous in all other cases."""
     try:
         with ExitStack() as stack:
             line = stack.enter_context(socket.create_connection((address, url.port), seconds))

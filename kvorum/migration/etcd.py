@@ -4,6 +4,8 @@
       ▲                            └──────────────only JSON────▶ JsonApi
       └────────── after a failure, starting at the next URL ◀──────┘
 
+A Store (stores.py) is one of the two clusters of a migration. A *feed* is a watch of all its keys.
+
 A URL that has served gRPC is never used with JSON. One that has served only JSON is examined again at each choice.
 
 A request that times out is sent again with twice the time, because it may only be slow. The next request of its kind
@@ -48,7 +50,8 @@ BATCH = 128
 
 
 class Api(Protocol):
-    """One protocol of etcd: the methods of a Store, each with a timeout in `seconds` that raises DeadlineExceeded."""
+    """A connection to etcd by gRPC or by JSON. It has the methods of a Store, with an added timeout in `seconds`, after
+    which they raise DeadlineExceeded."""
 
     def calls(self, method: Method, requests: Sequence[Message], seconds: float) -> list[Any]: ...
 
@@ -124,8 +127,11 @@ class Etcd(Store):
         self._cluster = header.cluster_id or self._cluster
 
     def _retry(self, kind: _Kind, send: Callable[[Api, float], T]) -> T:
-        """Call `send`, and after a failure again at the next URL. Raises the last failure once every URL was tried, or
-        at once if none responds."""
+        """Call `send` with the current connection and the timeout for this `kind` of request, and adapt that timeout.
+
+        After a failure it tries the next URL. It raises the last failure after one attempt for each URL (at least
+        ATTEMPTS_MIN), or at once if no URL responds.
+        """
         attempts_left = max(ATTEMPTS_MIN, len(self._urls))
         longest = LARGE_SECONDS_MAX if kind.is_large else SMALL_SECONDS_MAX
         while True:
@@ -166,7 +172,8 @@ class Etcd(Store):
         return GrpcApi([url for url in working if url in self._grpc_urls], self._user, self._dial_seconds)
 
     def _examine(self, url: Url) -> KvorumError | None:
-        """The reason why the URL cannot be used now, if there is one."""
+        """Probe the URL, and add it to `_grpc_urls` if it serves gRPC. Returns the reason why it cannot be used now, or
+        None if it can."""
         try:
             if url in self._grpc_urls:
                 if not serves_grpc(url, self._dial_seconds):

@@ -4,6 +4,9 @@
              ▲                                                                │
              └──────────────── the writers still write ───────────────────────┴──▶ after PATIENCE_SECONDS: Stop
 
+The *source* is the cluster that is copied, and the *target* the one that receives the copy. The *copier* (copier.py)
+applies the source's changes to the target.
+
 The quiet period exposes a program that writes only now and then, which a short comparison would miss.
 
 A crash before the end changes nothing: the next run compares again. Pure.
@@ -30,7 +33,8 @@ PATIENCE_SECONDS = 30.0
 """How long puts can continue at the source before finish() fails. Deletions have no limit, because leases expire
 without any writer."""
 COUNTED_MAX = 1000
-"""The maximum number of keys whose changes are counted."""
+"""The maximum number of distinct keys whose changes are counted, to name the busiest in the message that the source is
+still being written."""
 _SIZES = struct.Struct("<QQq")
 
 
@@ -46,7 +50,7 @@ class Report(NamedTuple):
 
 
 class _Writes:
-    """The changes of the source since the target first caught up."""
+    """Tracks the source's changes since the target first caught up, to report which keys are still written."""
 
     def __init__(self, copier: Copier, warn: Callable[[str], None]) -> None:
         self._name = copier.source.name
@@ -68,7 +72,8 @@ class _Writes:
             self._overdue = self.last_at - self._first_put_at > PATIENCE_SECONDS
 
     def check(self) -> str:
-        """Return a status line. Raises Stop if puts have continued for too long."""
+        """Return a status line, and warn once if the source has changed. Raises Stop if puts have continued for more
+        than PATIENCE_SECONDS."""
         if not self._counts:
             return f"Checking that no program uses {self._name}"
         named = ", ".join(f"{key[:200]!r} ({count:,}x)" for key, count in self._counts.most_common(NAMED_MAX))
@@ -127,9 +132,11 @@ def _follow(copier: Copier, show: Callable[[str], None]) -> None:
 
 
 def _compare(copier: Copier, show: Callable[[str], None]) -> Report | None:
-    """Compare source and target. Returns None if the keys could not be read at one revision.
+    """Compare all keys and leases of source and target, and return the report. Returns None if a compaction or a lost
+    lease has interrupted the comparison.
 
-    While the source changes, there may be differences that the next changes remove: a key whose lease has ended since.
+    If the source changes meanwhile, the report can list differences that later changes remove, such as a key whose
+    lease has just ended. The caller must then compare again.
     """
     position = copier.position
     hashes = (hashlib.blake2b(digest_size=16), hashlib.blake2b(digest_size=16))

@@ -1,4 +1,7 @@
-"""etcd's gRPC API, through kvorum's client, which logs in and fails over among the URLs."""
+"""etcd's gRPC API, through kvorum's client, which logs in and fails over among the URLs.
+
+`kvorumctl migrate` uses it to send requests to etcd, and to open a *feed*: a watch of all keys.
+"""
 
 from __future__ import annotations
 
@@ -75,9 +78,10 @@ def _endpoint(url: Url) -> ClientUrl:
 
 
 class _Feed(ClientFeed):
-    """A watch with a client of its own, so that the next one has a new connection and a new token.
+    """A watch of all keys with a client of its own, so that the next watch has a new connection and a new auth token.
 
-    Older versions of etcd cancel a watch with "permission denied" if its token has expired, so no refusal is final.
+    Older versions of etcd cancel a watch with "permission denied" if its token has expired. So every refusal except
+    Compacted is raised as Unavailable, which the caller retries.
     """
 
     silent_seconds = FEED_SILENT_SECONDS

@@ -3,7 +3,8 @@
     calls    POST /v3/kv/range ...  over up to CONNECTIONS persistent connections
     feed     POST /v3/watch         a streamed response with one JSON object per line, read by a thread
 
-After a failure, kvorum.migration.etcd replaces the whole object, so nothing here reconnects or fails over.
+A *feed* is a watch of all keys, which the migration's copier reads. After a failure, kvorum.migration.etcd replaces the
+whole JsonApi, so nothing here reconnects or fails over.
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ from kvorum.wire import METHODS, Method
 CONNECTIONS = 8
 READ_BYTES = 64 << 10
 RENEWALS_MAX = 16
-"""The maximum of lease renewals per request. This many fit into the 512 bytes that etcd reads before it responds to the
-first."""
+"""The most lease renewals in one HTTP request. This many fit into the 512 bytes of the body that etcd reads before it
+responds to the first renewal; the rest of the body can be discarded then."""
 UNREAD_MAX = 16
 """The maximum of buffered feed responses. A full buffer applies backpressure to etcd."""
 
@@ -199,7 +200,8 @@ class JsonApi:
 
 
 class _Feed:
-    """A watch on etcd. `response` is its streamed HTTP response. The copier detects a silent one."""
+    """A watch on etcd. A thread reads its streamed HTTP `response` into a queue. The read has no timeout: the copier
+    replaces a feed that stays silent for too long."""
 
     silent_seconds = SILENT_SECONDS
 

@@ -1,4 +1,4 @@
-"""The leases of the source, granted and kept alive at the target.
+"""The leases of a migration's source cluster, granted and kept alive at the target cluster.
 
 A lease counts as gone only when a store reports that. A missing response is an error, and the lease stays due. Pure.
 """
@@ -32,7 +32,8 @@ class Leases:
         self._safe_until: dict[int, float] = {}  # the earliest time at which each can expire at the target
         self._list_at = 0.0
         self.expired: set[int] = set()
-        """Leases that the target has lost, with their keys, and that were not renewed in time."""
+        """The leases that the target no longer has, and that may have expired there for lack of a timely renewal. The
+        target has deleted their keys."""
         self.revoked: set[int] = set()
         """Leases that the target has lost before they could expire: one of its clients has revoked them."""
         self.source_revision = 0
@@ -111,9 +112,9 @@ class Leases:
         self._safe_until[id] = sent_at + ttl
 
     def lost(self) -> bool:
-        """Whether the target lacks a lease that holds keys.
+        """Whether the target lacks a lease that has keys at the source. The target may then lack those keys too.
 
-        Then it may lack these keys, too. Also renews the leases that the target has.
+        To find out, it rebuilds this object's state: it lists the source's leases, and renews each at the target.
         """
         self.forget()
         self._renew_at = dict.fromkeys(self.listed(), self._clock())
@@ -124,7 +125,8 @@ class Leases:
         return found
 
     def times(self, store: Store, ids: Iterable[int], *, keys: bool = False) -> list[pb.LeaseTimeToLiveResponse]:
-        """The TTLs of leases, -1 for one that has ended. Renews the leases that become due meanwhile."""
+        """Ask `store` for the TTL of each lease; it is -1 for one that has ended. With `keys`, the responses also list
+        the leases' keys. Between batches, it renews the leases that are due at the target."""
         found: list[pb.LeaseTimeToLiveResponse] = []
         for batch in _batches(list(ids)):
             self.renew()

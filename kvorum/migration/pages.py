@@ -3,7 +3,8 @@
     source   a  b  c  d  e | f ...
     target   a     c  d  e |   g ...
 
-A piece ends where the shorter page ends. So it has all keys of both stores between its bounds. Pure.
+A *page* is the response of one store to a range read with a limit. A *piece* combines a page of each store, and ends
+where the earlier of the two ends. So it has all keys of both stores between its bounds. Pure.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ KEYS_FIRST = 500
 KEYS_MAX = 10_000
 """The most keys in a page. etcd also counts all keys after a page, so many small pages are slow."""
 BYTES_MAX = 4 << 20
-"""The target size of a page. The key limit for it is estimated from the previous page."""
+"""The size in bytes that a page should not exceed. A request can limit only the number of keys, so that limit is
+estimated from the average size in the previous page."""
 
 Keys = dict[bytes, pb.KeyValue]
 

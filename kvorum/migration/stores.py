@@ -67,7 +67,7 @@ class Store(ABC):
         """The changes of all keys, from this revision on."""
 
     def call(self, method: Method, request: Message) -> Any:
-        """Send one request and return its response. A refusal is raised too."""
+        """Send one request and return its response. Unlike calls(), it raises a refusal instead of returning it."""
         (answer,) = self.calls(method, [request])
         if isinstance(answer, KvorumError):
             raise answer

@@ -22,7 +22,8 @@ PIPED_KEY_BYTES_MAX = 16 << 10
 
 
 class LoadedTls:
-    """The TLS contexts for both protocols. `ask_passphrase` is called at most once, and only if the key is encrypted.
+    """The TLS contexts for etcd's gRPC and JSON APIs. `ask_passphrase` is called at most once, and only if the key is
+    encrypted.
 
     Raises:
       ValueError: a file is unusable.

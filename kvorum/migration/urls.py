@@ -37,7 +37,8 @@ class Url:
         self.tls = tls
         self.rotation = Rotation()
         self.dialed_host = self.host
-        """Where JSON requests go: the IP address that the last detection has chosen. TLS still verifies `host`."""
+        """The host to which JSON requests connect: `host` at first, and later the IP address that responded to the last
+        probe (detection.py). TLS still verifies `host`."""
         self._has_implied_tls = self.scheme == "https" and "://" not in text
 
     def at(self, address: str) -> Url:
