@@ -5,12 +5,16 @@ DoubleBarrier   enter() waits until `count` processes have entered, leave() unti
 
 A double barrier has these keys:
 
-    NAME/joining/ID-SUFFIX   a participant's ticket, which does not count
+    NAME/joining/ID-SUFFIX   a *ticket*: the participant is about to enter, and is not counted yet
     NAME/waiting/ID-SUFFIX   a participant that has entered
-    NAME/ready               written by the participant that finds `count` of those
+    NAME/ready               written by the participant that finds `count` keys under waiting/
 
-The creation of a key can be applied again after the key's deletion (kvorum.recipes.writes). So a participant creates a
-ticket first, and exchanges it for the key that counts. That can happen only once, and not after it has withdrawn.
+A request that creates a key, and whose response was lost, can still be applied after the key's deletion
+(kvorum.recipes.writes). So a participant creates a ticket first, and exchanges it for its key under waiting/. The
+exchange can happen only once, and not after the participant has withdrawn.
+
+Each attempt to enter is an *entry* (kvorum.recipes.queue). *Steps* are a generator of requests and waits that either
+client can run (kvorum.recipes.steps).
 """
 
 from __future__ import annotations
@@ -44,6 +48,7 @@ class BaseBarrier:
         return api.put_if_not_exists(self._key, b"", lease)
 
     def _release(self) -> Steps[None]:
+        """Delete the barrier's key, unless it has been deleted and created again since it was read."""
         try:
             _, found = yield api.get(self._key)
         except PermissionDenied:  # a user who may only write cannot compare either
@@ -54,6 +59,7 @@ class BaseBarrier:
             yield from Write(api.transaction([is_same_hold], [txn.delete(self._key)])).resolve()
 
     def _wait(self, until: float) -> Steps[bool]:
+        """Wait until the barrier's present key, if any, is deleted. False at the monotonic time `until`."""
         found = first = yield api.get_response(self._key)
         while found.kvs and found.kvs[0].create_revision == first.kvs[0].create_revision:
             try:
@@ -116,7 +122,10 @@ class _Participant(QueueEntry):
         return True
 
     def _delete(self, namespace: bytes, timeout: float | None = None) -> api.Request[Any]:
-        """The request that deletes both the ticket and the key under waiting/, because redeem() may be in doubt."""
+        """The request that deletes both the ticket and the key under waiting/.
+
+        If the response to redeem() was lost, either of them may exist.
+        """
         deletions = [txn.delete(namespace + key) for key in (self._ticket or self.key, self._waiting_key)]
         existed = txn.create(namespace + self.key) == self.revision
         return api.transaction([existed], deletions, deletions, timeout=timeout)
@@ -146,8 +155,11 @@ class BaseDoubleBarrier:
         return within(timeout, partial(self._enter, entries)), undo
 
     def _enter(self, entries: list[QueueEntry], until: float) -> Steps[bool]:
-        """Enter the barrier, and again if the key is deleted. On a timeout or an error before all have entered, remove
-        this participant's key. `entries` gets the entry of each attempt."""
+        """Enter the barrier, and wait until all participants have entered. False at the monotonic time `until`.
+
+        If this participant's key is deleted while it waits, it enters again. After a timeout or an error, its key is
+        removed. The entry of each attempt is appended to `entries`, so that the caller can undo them.
+        """
         while True:
             yield from self._remove_entry()  # or the participant would count twice
             entry = _Participant(self._keeper, self._joining, self._waiting, self._lease)
@@ -169,7 +181,10 @@ class BaseDoubleBarrier:
                 return False
 
     def _remove_entry(self) -> Steps[None]:
-        """Delete the keys that are left of the latest attempt to enter. After an error, the lease renewer does it."""
+        """Delete the keys that are left of the latest attempt to enter.
+
+        If that fails, the client deletes them in the background.
+        """
         if (entry := self._entry) is not None and entry.revision:
             try:
                 yield from entry.leave()
@@ -177,9 +192,13 @@ class BaseDoubleBarrier:
                 entry.abandon()
 
     def _join_and_wait(self, entry: _Participant, first: QueueEntry, until: float) -> Steps[bool]:
-        """Join, and wait until all participants have entered. False at the time `until`, or if the entry ends.
+        """Create the entry's key under waiting/, and wait until all participants have entered.
 
-        `first` is the first attempt of this enter(). A ready key counts if it was written after that one had joined.
+        If `count` keys are there, this participant writes the ready key. Otherwise it waits for another one to write
+        it. Returns False at the monotonic time `until`, or if the entry's key or lease is lost.
+
+        `first` is the first attempt of this enter(). A ready key from before `first` joined belongs to an earlier
+        round, and is ignored.
         """
         yield from entry.join(b"")
         if entry.ending.lost:
@@ -201,8 +220,12 @@ class BaseDoubleBarrier:
         return False
 
     def _open(self, entry: QueueEntry, counted_at: int) -> api.Request[Any]:
-        """The request that writes the ready key, or else reads the entry's key and the ready key. It fails if anyone
-        has entered after the revision `counted_at`, so a late attempt lets none pass who were not counted."""
+        """The transaction that opens the barrier by writing the ready key.
+
+        Its comparisons fail if the entry's key is gone, or if anyone has entered after `counted_at`, the revision at
+        which the participants were counted. So a request that is applied late lets no uncounted participant pass. If
+        they fail, it reads the entry's key and the ready key instead.
+        """
         are_all_counted = txn.create(*prefix_range(self._waiting)) < counted_at + 1
         reads = [txn.get(entry.key), txn.get(self._ready)]
         return api.transaction([entry.is_mine, are_all_counted], [txn.put(self._ready, b"")], reads)

@@ -31,7 +31,7 @@ _thread_caller: ContextVar[_ThreadCaller] = ContextVar("kvorum lock caller")
 
 
 def thread_caller() -> Caller:
-    """The Caller for this thread. Each job of asyncio.to_thread() has its own context, and so is another caller."""
+    """The Caller for this thread. Each job of asyncio.to_thread() has its own context, and so its own Caller."""
     caller = _thread_caller.get(None)
     if caller is None or caller.thread is not threading.current_thread():
         _thread_caller.set(caller := _ThreadCaller())
@@ -39,10 +39,11 @@ def thread_caller() -> Caller:
 
 
 def pool_job() -> ref[object] | None:
-    """The job that this thread is running for a ThreadPoolExecutor with several workers, or None.
+    """A weak reference that identifies the ThreadPoolExecutor job that this thread is running.
 
-    Programs acquire in one job and release in another, so the thread's earlier jobs must not count. Python has no
-    public way to ask for the job, so it is read from the call stack.
+    None outside a pool, and in a pool with a single worker. A program may acquire a Lock in one job and release it in
+    another, so what the same thread did in earlier jobs must not be attributed to this one. Python has no public way to
+    ask for the job, so it is read from the call stack.
     """
     frame: FrameType | None = sys._getframe()
     while frame is not None:

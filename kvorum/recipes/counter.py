@@ -34,6 +34,11 @@ class BaseCounter:
         return int(text or b"0")
 
     def _add(self, amount: int) -> Steps[int]:
+        """Add `amount` by compare-and-swap, repeat that while other clients interfere, and return the new value.
+
+        If a response was lost and the repeated write fails its comparison, the first write may be the cause. Then this
+        raises Ambiguous, unless the key's history shows that another client's change came first.
+        """
         text, meta = yield api.get(self._key)
         while True:
             new = int(text or b"0") + amount
@@ -71,5 +76,5 @@ class Counter(BaseCounter):
         return run(self._client, self._value())
 
     def add(self, amount: int = 1) -> int:
-        """Add `amount` and return the new value. After Ambiguous, the addition may have been applied."""
+        """Add `amount` and return the new value. If this raises Ambiguous, the addition may have been applied."""
         return run(self._client, self._add(amount))

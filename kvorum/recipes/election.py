@@ -38,7 +38,7 @@ class NotLeading(Exception):
 
 
 class Leader(NamedTuple):
-    """The leader's key and the value it has proclaimed. `token` grows from leader to leader."""
+    """The leader's key and the value that it has published. `token` is a fencing token: each leader's is larger."""
 
     key: bytes
     value: bytes
@@ -60,6 +60,11 @@ class BaseElection:
         return within(timeout, partial(self._campaign_until, entry, value))
 
     def _campaign_until(self, entry: QueueEntry, value: Key, until: float) -> Steps[bool]:
+        """Queue as a candidate with `entry`, and wait until elected. False at the monotonic time `until`.
+
+        A candidate that leads already only changes its value. Otherwise `entry` replaces the entry of any earlier
+        campaign, which is removed in the background.
+        """
         if self.leads:
             with contextlib.suppress(NotLeading):
                 yield from self._proclaim(value)
@@ -167,7 +172,7 @@ class Election(BaseElection):
         return run(self._client, self._campaign(entry, value, timeout), entry.abandon)
 
     def proclaim(self, value: Key) -> None:
-        """Change the leader's value. Raises NotLeading."""
+        """Change the value that this leader has published. Raises NotLeading if this candidate does not lead."""
         run(self._client, self._proclaim(value))
 
     def resign(self) -> None:
@@ -213,7 +218,7 @@ class Election(BaseElection):
                         yield convert(response)
 
     def _proclaimed_after(self, found: pb.RangeResponse) -> Iterator[pb.RangeResponse]:
-        """Yield the new values of the leader in `found`, until it has gone."""
+        """Watch the leader's key in `found`, and yield each new value as a RangeResponse, until the key is deleted."""
         responses, cancel = self._client.watch_response(found.kvs[0].key, start_revision=found.header.revision + 1)
         try:
             for response in responses:
@@ -225,7 +230,7 @@ class Election(BaseElection):
             cancel()
 
     def close(self) -> None:
-        """Resign, or end a campaign."""
+        """Resign if this candidate leads, and withdraw if its campaign is still waiting."""
         entry = self._entry
         run(self._client, self._close(entry), abandoning(entry))
 
@@ -244,7 +249,10 @@ class Election(BaseElection):
 
 
 def proclaimed_in(response: WatchResponse) -> tuple[list[pb.RangeResponse], bool]:
-    """The leader's new values, each as a RangeResponse with its key, and whether the leader has gone."""
+    """The new values in a response of a watch on the leader's key, and whether that key was deleted.
+
+    Each value is a RangeResponse with that one key.
+    """
     values: list[pb.RangeResponse] = []
     for event in response.events:
         if isinstance(event, DeleteEvent):

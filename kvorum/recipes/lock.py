@@ -40,7 +40,10 @@ class Holder:
     """The properties of an acquisition, shared by Hold and Lock in their synchronous and asyncio versions."""
 
     def _entry(self) -> QueueEntry | None:
-        """The queue entry of the acquisition, or None. Raises OwnerUnknown if a Lock cannot tell which is meant."""
+        """The acquisition's entry in the lock's wait queue, or None if there is no acquisition.
+
+        Raises OwnerUnknown if threads or tasks share a Lock, and it cannot tell whose acquisition the caller means.
+        """
         raise NotImplementedError
 
     def is_acquired(self) -> bool:
@@ -71,7 +74,10 @@ def _required(entry: QueueEntry | None) -> QueueEntry:
 
 
 def checking(entry: QueueEntry | None) -> Steps[None]:
-    """The steps of check(): ask the cluster whether the entry still exists, and raise LockLost if not."""
+    """Ask the cluster whether the key of the lock's queue entry still exists, and raise LockLost if not.
+
+    This is the generator of steps (kvorum.recipes.steps) that check() runs.
+    """
     try:
         yield from _required(entry).confirm()
     except EntryLost as lost:
@@ -165,17 +171,18 @@ class BaseLock(Holder):
         return self._on_lost and self._on_lost(holder)
 
     def _acquiring(self, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
-        """The steps of acquire(), for the thread or task that calls this method.
+        """The generator of steps that acquire() runs, bound to the thread or task that calls this method.
 
-        Call it in the caller's own context. The steps may run in another task.
+        Call this method in the thread or task that is to own the lock. The steps may then run in another task.
         """
         self._owners.act_for(ref(caller := self._caller()))
         return self._acquire(entry, timeout, caller)
 
     def _acquire(self, entry: QueueEntry, timeout: float | None, caller: Caller) -> Steps[bool]:
-        """Wait for the lock on behalf of `caller`. Raises RuntimeError if `caller` would wait for itself.
+        """Wait for the lock, and record `caller` as its owner. False after `timeout` seconds.
 
-        A task that `caller` has started for this may wait for a lock that `caller` holds.
+        Raises RuntimeError if `caller` holds the lock already and runs these steps itself, which would deadlock. If
+        another task runs them, `caller` can still release the lock, so that task may wait.
         """
         if caller is self._caller() and (earlier := self._owners.own(caller)) is not None and earlier.holds:
             raise RuntimeError("this lock is held already")
@@ -186,7 +193,10 @@ class BaseLock(Holder):
             self._owners.end(entry, caller)
 
     def _release(self, entry: QueueEntry | None, caller: Caller) -> Steps[bool]:
-        """Release the entry's lock. False if it had been lost. Without an entry, repeat a release that has failed."""
+        """Release the acquisition `entry`. False if it had been lost.
+
+        If `entry` is None, repeats the last release that has failed, or raises RuntimeError if there is none.
+        """
         self._leaving = entry = _required(entry or self._leaving)
         self._owners.releasing(entry, caller)
         released = yield from entry.leave()
@@ -201,9 +211,10 @@ class BaseLock(Holder):
 
 
 class Lock(BaseLock, SyncHolder):
-    """A lock. Threads that share it wait for each other. It is not reentrant, but can be acquired again.
+    """A distributed lock. Threads that share it wait for each other. It is not reentrant, but can be reused.
 
-    take() returns a handle for one acquisition. acquire() and `with` keep it in the Lock, for the calling thread.
+    take() returns a handle for one acquisition. acquire() and `with` store the acquisition in the Lock instead, where
+    release() and the properties find that of the calling thread.
 
     Args:
       name: the name of the lock, the same for all processes.
@@ -254,7 +265,10 @@ class Lock(BaseLock, SyncHolder):
             raise
 
     def refresh(self) -> None:
-        """Renew the lock's lease now, as in python-etcd3. It is also renewed in the background. Raises LockLost."""
+        """Renew the lock's lease now, as in python-etcd3. Raises LockLost if the lock is no longer held.
+
+        The lease is also renewed in the background.
+        """
         self._client.call(api.refresh_lease(_required(self._entry()).lease.id))
         self.check()
 
@@ -273,6 +287,9 @@ class Lock(BaseLock, SyncHolder):
             raise
 
     def _abandon(self, entry: QueueEntry | None) -> None:
-        """Finish a failed release in the background, also if an interrupt came before its entry was found."""
+        """Have the client finish a failed release in the background.
+
+        If `entry` is None, the release was interrupted before it found the acquisition, and the caller's own is used.
+        """
         if (entry := entry or self._owners.own(self._caller())) is not None:
             entry.abandon()

@@ -1,14 +1,18 @@
-"""Which acquisition the methods of a Lock itself mean. Lock.take() needs none of this, because it returns a handle.
+"""Decides which acquisition a call such as `lock.release()` refers to, when threads or tasks share one Lock.
 
-The Lock counts its unreleased acquisitions, including lost ones. A *caller* is a thread or a task, and the tasks that
-it starts act for it until they make an attempt of their own.
+Lock.take() needs none of this, because it returns a handle for its acquisition.
 
-    a caller that has an acquisition                        uses it
-    one whose last attempt failed, or who has released it   is *excluded*, and gets none
-    anyone else                                             uses the only one. Two are an error
+A *caller* is a thread or a task. Each of its calls of acquire() is an *attempt*, and an attempt that has succeeded is
+an *acquisition* until it is released, even if the lock was lost meanwhile. The tasks that a caller starts *act for* it:
+they count as that caller until they make an attempt of their own.
 
-Exclusion keeps a second release, or one after a timeout, from ending the next holder's turn. It does not cover an
-acquisition that may have been made on the caller's behalf (`_Exclusion.covers`).
+    the caller                                   the acquisition that it uses
+    has made an acquisition                      its own
+    has failed to acquire, or has released       none: the caller is *excluded*
+    has done neither                             the Lock's only one. If there are several, OwnerUnknown is raised
+
+Exclusion keeps a second release, or a release after a timeout, from releasing the next holder's lock. It does not apply
+to an acquisition that may have been made on the caller's behalf (`_Exclusion.covers`).
 
 Nothing here takes a mutex, so signal handlers may use it.
 
@@ -41,20 +45,25 @@ class OwnerUnknown(RuntimeError):
 
 @dataclass
 class _Attempt:
-    """One attempt to acquire a Lock, with its caller and its pool job. `began` orders it among other events."""
+    """One attempt to acquire a Lock.
+
+    `job` is the thread pool job in which `caller` made it, if any. `began` is a sequence number, which tells whether
+    the attempt came before or after an exclusion.
+    """
 
     caller: ref[Caller]
     job: ref[object] | None
     began: int
     deputy_of: ref[Caller] | None
-    """The caller whose lost acquisition this attempt replaces, if any.
+    """The caller on whose behalf this attempt acquires the lock again after a loss, if any.
 
-    This attempt's own caller has released that acquisition, as an `on_lost` callback does.
+    It is set if this attempt's caller has earlier released that caller's lost acquisition, as an `on_lost` callback
+    does before it calls acquire().
     """
     is_contested: bool = False
     """Whether another attempt has failed while this one had the lock."""
     has_rival: bool = False
-    """Whether this attempt has waited for another one, or another has waited for it."""
+    """Whether this attempt has overlapped with another attempt on the same Lock, so that one had to wait."""
 
     @property
     def is_orphan(self) -> bool:
@@ -64,14 +73,23 @@ class _Attempt:
 
 
 class _Exclusion(NamedTuple):
-    """The record that a caller has failed to acquire, or has released, and so may not use another's acquisition."""
+    """The record that a caller has failed to acquire, or has released, and so may not use another's acquisition.
+
+    `since` is the sequence number of that event, and `job` the thread pool job in which it happened, if any. `has_lost`
+    is true if the released acquisition had been lost.
+    """
 
     since: int
     job: ref[object] | None
     has_lost: bool
 
     def covers(self, attempt: _Attempt, excluded: ref[Caller]) -> bool:
-        """Whether the exclusion keeps its caller, `excluded`, from using the acquisition of `attempt`."""
+        """Whether the exclusion keeps its caller, `excluded`, from using the acquisition of `attempt`.
+
+        It does, with three exceptions. The caller is a pool thread that now runs another job. The caller had lost the
+        lock, and `attempt` has acquired it again on its behalf. Or the caller had not lost it, and `attempt` is a later
+        one whose thread or task has ended, and so may have acquired the lock for the caller.
+        """
         if self.job is not None and self.job != pool_job():
             return False  # the thread now works for someone else
         if self.has_lost:  # the caller may still believe that it has the lock
@@ -80,20 +98,24 @@ class _Exclusion(NamedTuple):
 
 
 _principals: ContextVar[WeakKeyDictionary[Owners, ref[Caller]]] = ContextVar("kvorum lock principals")
-"""For each Lock, the caller that the code in this context acts for."""
+"""For each Lock's Owners, the caller that the current context acts for. A new task inherits the value."""
 
 
 class Owners:
-    """The attempts of one Lock, in order, until they have failed or are released."""
+    """Tracks the pending attempts and the acquisitions of one Lock, and finds the acquisition that a caller may use."""
 
     def __init__(self) -> None:
         self._attempts: dict[QueueEntry, _Attempt] = {}
         self._blocks: list[ref[Caller]] = []  # the callers that are inside `with`
         self._excluded: WeakKeyDictionary[Caller, _Exclusion] = WeakKeyDictionary()
+        # For each caller that has released a lost acquisition: the owner on whose behalf it would acquire again.
         self._deputies: WeakKeyDictionary[Caller, ref[Caller]] = WeakKeyDictionary()
 
     def act_for(self, caller: ref[Caller] | None) -> None:
-        """Let this context, and the tasks that it starts from now on, act for `caller`. None: for themselves."""
+        """Make the current context, and the tasks that it starts from now on, count as `caller` for this Lock.
+
+        With None, each of them counts as itself again.
+        """
         principals = WeakKeyDictionary(_principals.get({}))
         if caller is None:
             principals.pop(self, None)
@@ -104,7 +126,11 @@ class Owners:
     # ---- attempts
 
     def begin(self, entry: QueueEntry, caller: Caller) -> None:
-        """Record a new attempt of `caller`, and forget the attempts that have failed or were released."""
+        """Record a new attempt of `caller`, and exclude `caller` from the acquisitions of others.
+
+        Also gives up the caller's earlier acquisition if it was lost, forgets the attempts that have failed or were
+        released, and sets `has_rival` on attempts that now overlap.
+        """
         for other, attempt in self._attempts.copy().items():
             if attempt.caller() is caller and other.granted and not other.holds:
                 other.abandon()  # a caller need not release its lost lock before it acquires again
@@ -118,7 +144,10 @@ class Owners:
                 attempt.has_rival = True
 
     def end(self, entry: QueueEntry, caller: Caller) -> None:
-        """Record the outcome of an attempt. If it has failed, its caller is excluded."""
+        """Record the outcome of an attempt.
+
+        A failed attempt is forgotten, its caller is excluded, and the existing acquisitions are marked as contested.
+        """
         if entry.granted:
             self._deputies.pop(caller, None)
             return
@@ -128,10 +157,13 @@ class Owners:
             attempt.is_contested = True
 
     def releasing(self, entry: QueueEntry, caller: Caller) -> None:
-        """Record that `caller` is releasing the entry, and update who is excluded.
+        """Record that `caller` is releasing the acquisition `entry`, and update who is excluded.
 
-        If `caller` releases another owner's intact acquisition, that owner has passed it on. It is not excluded,
-        because it may in turn be passed another's.
+        An owner that releases its own acquisition is excluded. So is an owner whose lost acquisition another caller
+        releases. If another caller releases an acquisition that is still held, the owner has handed it over. That owner
+        is not excluded, because it may later be handed another caller's acquisition.
+
+        After the release of a lost acquisition, the next one that `caller` makes is on the owner's behalf.
         """
         if not entry.granted or (attempt := self._attempts.get(entry)) is None:
             return
@@ -150,17 +182,19 @@ class Owners:
     def _exclude(self, caller: Caller, *, has_lost: bool = False) -> None:
         self._excluded[caller] = _Exclusion(next(_event_numbers), pool_job(), has_lost)
 
-    # ---- the rule
+    # ---- finding a caller's acquisition
 
     def own(self, caller: Caller) -> QueueEntry | None:
         """The acquisition that the caller itself has made and not released, if any. It may be lost."""
         return self._latest_of(ref(caller))
 
     def find(self, caller: Caller, *, uncontested: bool = False) -> QueueEntry | None:
-        """The acquisition that the caller may use, if any. Raises OwnerUnknown.
+        """The acquisition that the caller may use, if any, by the table in the module's docstring.
 
-        uncontested: omit another caller's acquisition if a second attempt has overlapped with it. The Lock then has
-          several users, and this caller may be one whose attempt has failed, still waits, or was never made.
+        Raises OwnerUnknown if the caller has none of its own, is not excluded, and there are several.
+
+        With `uncontested`, another caller's acquisition is omitted if a second attempt has overlapped with it. The Lock
+        then has several users, and this caller may be one whose attempt has failed, still waits, or was never made.
         """
         principal = _principals.get(WeakKeyDictionary()).get(self, ref(caller))
         if (entry := self.own(caller) or self._latest_of(principal)) is not None:
@@ -174,9 +208,10 @@ class Owners:
         return None if uncontested and (attempt.is_contested or attempt.has_rival) else entry
 
     def orphan_for(self, caller: Caller) -> QueueEntry | None:
-        """The only unreleased acquisition, if its owner has ended and `caller` may release it in its place.
+        """The acquisition that `caller` may release in place of a thread that has ended, or None.
 
-        Only a thread that has released its own lost acquisition may do that for its successor.
+        This serves a caller that has released its own lost acquisition, and has then had another thread acquire the
+        lock again. The new acquisition must be the only one, and no other attempt may have failed against it.
         """
         unreleased = self._unreleased()
         if self._deputies.get(caller) != ref(caller) or len(unreleased) != 1:
@@ -202,10 +237,10 @@ class Owners:
         self._blocks.append(ref(caller))
 
     def of_block(self, caller: Caller) -> QueueEntry | None:
-        """The acquisition that the end of the caller's `with` block releases.
+        """The acquisition that the end of the caller's `with` block releases. None if it is released already.
 
-        A block that ends in another thread is assumed to be the oldest open one: if there are several, that one has
-        lost the lock.
+        A block can end in another thread or task than the one that entered it. It is then assumed to be the oldest open
+        block. If several blocks are open, the oldest has lost the lock, so a wrong guess releases no held lock.
         """
         block = self._block_of(caller)
         return self.find(caller) if block is None else self._latest_of(block)

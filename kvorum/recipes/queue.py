@@ -4,21 +4,24 @@
     prefix/3f   created 9   <- watches prefix/1a
     prefix/2b   created 12  <- watches prefix/3f
 
-An entry is a key on its owner's lease, so it is deleted when the owner dies. It is named after the lease (etcd's
-scheme, client/v3/concurrency). Further contenders with the same lease add a random suffix, as do those whose process
-has not granted it. When an entry becomes the first, its owner checks that it still exists: the lease may have ended
-while it waited (Jepsen found this bug in etcd 3.4.3).
+An *entry* is a key on its owner's lease, so it is deleted when the owner dies. A *join* is the write that creates the
+key. A join is *in doubt* if its response was lost: it may have been applied, or may still be.
+
+The key's *plain* name is the lease's ID (etcd's scheme, client/v3/concurrency). Further contenders with the same lease
+add a random suffix, as do those whose process has not granted the lease. Within a process, an entry *claims* its name,
+so that no other entry uses it. When an entry becomes the first, its owner checks that it still exists: the lease may
+have ended while it waited (Jepsen found this bug in etcd 3.4.3).
 
 Another client may still write the plain key with the same lease. So after a lost response, a key counts as the entry's
 only if it has the join's value. A lock has no value of its own, so on the caller's lease it gets a random *tag*.
 
-No entry stays without an owner. abandon() can be called at any moment, and has the renewer remove whatever may exist:
+No entry stays without an owner. abandon() can be called at any moment. It has the *lease renewer*, which is the
+client's background thread or task, remove whatever may exist:
 
-    the entry's own lease      is revoked, which also refuses a join that is still on its way
-    a known key                is deleted if it still has its create revision
-    a join without a response  its key is deleted until each such attempt has been seen, or for DOUBT_SECONDS, also if
-                               a later attempt has succeeded. The entry has claimed the key in this process, and keeps
-                               the claim.
+    the entry's own lease  is revoked, which also refuses a join that is still on its way
+    a known key            is deleted if it still has its create revision
+    a join in doubt        its key is deleted whenever it appears, until each such join has been seen or for
+                           DOUBT_SECONDS, also if a later join has succeeded. The entry keeps its claim.
 
 Private (docs/reference/python.md).
 """
@@ -47,7 +50,7 @@ from kvorum.txn import Key, to_bytes
 __all__: list[str] = []
 
 WITHDRAW_SECONDS = 2.0
-"""How long a failed wait tries to remove its entry before it leaves that to the lease renewer."""
+"""How long withdraw() tries to remove an entry before it leaves that to the lease renewer."""
 DOUBT_SECONDS = 120.0
 """How long the cluster may still apply a write that creates an entry's key, after its response was lost."""
 
@@ -83,13 +86,17 @@ class QueueEntry:
         self.key = b""
         self.revision = 0
         self.left_at = 0
-        """The revision at which leave() deleted the key.
+        """The revision at which leave() deleted the key. 0 before that.
 
-        The owner may store an estimate here beforehand, which stays if the response is lost.
+        If the response to the deletion is lost, that revision is unknown. For this case, the owner may store an
+        estimate here before it calls leave(), which then keeps it.
         """
         self.ending = Ending()
         self.granted = False
-        """Whether the entry has become the first, and its owner has not given it up. It may be lost."""
+        """Whether the entry has become the first in the queue, and its owner has not given it up.
+
+        It stays true if the key or the lease is lost afterwards; `holds` does not.
+        """
 
     @property
     def lease(self) -> KeptLease:
@@ -115,9 +122,12 @@ class QueueEntry:
         return txn.create(self.key) == self.revision
 
     def take(self, value: Key | None, until: float, on_lost: Callable[[], object] | None) -> Steps[bool]:
-        """Join, and wait until the entry is the first. If that fails, or at the monotonic time `until`, withdraw.
+        """Join the queue with `value`, and wait until the entry is the first. `value` is None for a lock.
 
-        `value` is None for a lock. Raises EntryLost.
+        On success, starts to watch the key, arranges for `on_lost` to be called if the entry is lost, and returns True.
+        At the monotonic time `until`, withdraws the entry and returns False. An error also withdraws it.
+
+        Raises EntryLost if the key or the lease ends during the wait.
         """
         if value is None:
             value = b"" if self._owns_lease else b"lock:" + os.urandom(8).hex().encode()
@@ -143,7 +153,11 @@ class QueueEntry:
         self._keeper.guard(self._whole_key, self.revision, seen, self.ending)
 
     def join(self, value: Key) -> Steps[None]:
-        """Join the queue by creating the entry's key. It is named after the lease, with a suffix if that is taken."""
+        """Join the queue by creating the entry's key. Grants a lease first if the entry has none.
+
+        The key is named after the lease, with a random suffix if that name is taken. From now on, the end of the lease
+        marks the entry as lost.
+        """
         self._joined_value = to_bytes(value)
         if self._lease is None:
             self._lease = yield from Write(Grant(self._ttl)).resolve()
@@ -166,7 +180,11 @@ class QueueEntry:
         return isinstance(self._lease, LeaseHandle) and not self._lease_ending.is_inherited
 
     def _create(self, value: Key) -> Steps[None]:
-        """Create the key and set `revision`, unless another contender has the key."""
+        """Create `key` and set `revision`. If another contender has that key, `revision` stays 0.
+
+        If the key exists after a lost response, its lease and value show whether this entry has written it. If a join
+        on the caller's lease is still in doubt afterwards, the lease renewer deletes any key that it creates later.
+        """
         is_plain = self.key == key_of(self._prefix, self.lease)
         if is_plain and not self._owns_lease and (yield api.get_response(self.key, count_only=True)).count:
             self._unclaim()
@@ -185,7 +203,7 @@ class QueueEntry:
         elif join.doubt and self._is_from_join(*responses[0][0]):
             self.revision = responses[0][0][1].create_revision
             self._joins_seen += 1
-        self._joins_seen += 1  # only now, because an interrupt can come before any line
+        self._joins_seen += 1  # after `revision` is set, so that an interrupt in between leaves the join in doubt
         self._modified = self.revision
         if self._joins_in_doubt and not self._owns_lease:
             self._keeper.finish(self._delete_when_created())
@@ -197,8 +215,12 @@ class QueueEntry:
         return found.lease_id == self.lease.id and value == self._joined_value
 
     def _look_up_join(self) -> Steps[None]:
-        """Record the outcome of a join that etcd may have applied before its error, but cannot apply later."""
-        with contextlib.suppress(KvorumError, ClientClosed):  # the doubt stays
+        """Read the key to find out whether a join in doubt was applied, and set `revision` if so.
+
+        This follows a NoSpace error, which etcd can return for a write that it has applied. Such a write cannot be
+        applied later, so one read settles it.
+        """
+        with contextlib.suppress(KvorumError, ClientClosed):  # the join then stays in doubt
             value, found = yield api.get(self.key)
             if found is not None and self._is_from_join(value, found):
                 self.revision = found.create_revision
@@ -263,7 +285,11 @@ class QueueEntry:
     # ---- the end
 
     def leave(self) -> Steps[bool]:
-        """Delete the entry. False if it was lost. After an error, call abandon()."""
+        """Delete the entry's key, and revoke its lease if it has its own.
+
+        Returns False if the entry was lost or already removed, or the client is closed. If this raises, the caller must
+        call abandon().
+        """
         self._give_up()
         if self._removed:
             return False
@@ -314,9 +340,10 @@ class QueueEntry:
         self._keeper.finish(cleanup)
 
     def _delete_when_created(self) -> Cleanup:
-        """The cleanup that deletes the key whenever a join without a response creates it late.
+        """A Cleanup, for the lease renewer to repeat, that deletes the key if a join in doubt creates it late.
 
-        It ends when all such joins have been seen, or DOUBT_SECONDS after its first response.
+        It spares the key that the entry is known to have. It ends when it has deleted a key for each join in doubt,
+        DOUBT_SECONDS after its first response, or with the lease.
         """
         key = self._whole_key
         is_from_join = [txn.lease(key) == self.lease.id, txn.value(key) == self._joined_value]
@@ -353,7 +380,10 @@ class QueueEntry:
             self.lease.let_go()
 
     def _detach(self) -> None:
-        """Stop following the lease, and free the key's claim. With a join in doubt, it stays until the lease ends."""
+        """Stop listening for the end of the lease, and free the claim on the key's name. Runs when the entry ends.
+
+        While a join is in doubt, the claim is kept until the lease ends.
+        """
         self._lease_ending.forget(self.ending.lose)
         if self._joins_in_doubt:
             self._lease_ending.listen(self._unclaim)
@@ -375,9 +405,9 @@ def is_lock_value(value: bytes) -> bool:
 
 
 def abandoning(entry: QueueEntry | None) -> Callable[[], None] | None:
-    """The function that abandons this entry, as the `undo` for kvorum.recipes.steps.run(). None without an entry.
+    """The entry's abandon() method, to pass as `undo` to kvorum.recipes.steps.run(). None if `entry` is None.
 
-    It is bound to the entry, because it must not touch one that a later call has made.
+    It is bound to this entry now, so that the undo cannot hit the entry of a later call.
     """
     return None if entry is None else entry.abandon
 
@@ -404,8 +434,11 @@ def wait_deleted(key: bytes, revision: int, until: float, ending: Ending | None 
 
 
 def wait_event(key: bytes, revision: int, until: float, without: str, ending: Ending | None = None) -> Steps[bool]:
-    """Wait for an event of `key` at `revision` or later. `without` is the watch's filter. False at the monotonic time
-    `until`, or when `ending` has happened."""
+    """Wait for an event of `key` at `revision` or later, and return True.
+
+    `without` is the watch's filter, "noput" or "nodelete". Returns False at the monotonic time `until`, or when
+    `ending` reports that the waiting entry was lost or given up.
+    """
     while True:
         response = yield WatchOnce(key, until, {"start_revision": revision, "filters": [without]}, ending)
         if response is None:

@@ -81,7 +81,10 @@ def listing(keeper: Keeper, key: bytes, metadata: Key, ttl: int) -> Steps[LeaseH
 
 
 def log_failure(key: bytes, error: KvorumError, before: KvorumError | None) -> KvorumError:
-    """Log why an instance is not listed, unless the attempt before failed in the same way. Returns `error`."""
+    """Log that the registration of the instance `key` has failed, unless the previous error had the same type.
+
+    Returns `error`, which the caller passes as `before` the next time.
+    """
     if type(error) is not type(before):
         logger.warning("the instance %r is not registered, and tries again: %s", key, error)
     return error
@@ -110,6 +113,7 @@ class Instance:
         threading.Thread(target=self._again, name="kvorum-service", daemon=True).start()
 
     def _again(self) -> None:
+        """Register the instance again, and retry until that succeeds, or the instance or the client is closed."""
         failure = None
         while not self._closed.is_set():
             try:

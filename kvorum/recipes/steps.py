@@ -46,9 +46,9 @@ logger = logging.getLogger("kvorum.recipes")
 PAUSE_SECONDS = 0.1
 """The delay before a recipe repeats a request in an outage."""
 WAKE_SECONDS = 0.2
-"""How often a wait for a watch event checks whether its Ending has happened.
+"""How often a WatchOnce step wakes up to check whether its lock or lease has ended.
 
-Python also delivers an asynchronous exception only then.
+An exception that another thread injects into the waiting thread is also delivered only then.
 """
 
 
@@ -60,17 +60,23 @@ class Grant(NamedTuple):
 
 
 class WatchOnce(NamedTuple):
-    """A step that starts a watch and waits for its first response, until the monotonic time `until`."""
+    """A step that starts a watch and waits for its first response, until the monotonic time `until`.
+
+    `ending` is the end of a lock or a lease. When that happens, the wait stops early.
+    """
 
     key: bytes
     until: float
     options: WatchOptions
     ending: Ending | None = None
     requests_progress: bool = False
-    """Whether to ask for a progress notification while no event comes. That then is the response."""
+    """Whether to request a progress notification while no event comes. The step then returns that notification."""
 
     def slices(self) -> Iterator[float]:
-        """Yield the timeouts of successive waits, each at most WAKE_SECONDS, until `until` or the `ending`."""
+        """Divide the wait into short ones, and yield the timeout of each, which is at most WAKE_SECONDS.
+
+        Stops at the time `until`, or when `ending` has happened.
+        """
         while self.ending is None or not self.ending.happened:
             left = max(0.0, self.until - monotonic())
             yield min(left, WAKE_SECONDS)
@@ -136,7 +142,8 @@ Steps = Generator[Step, Any, T]
 def within(timeout: float | None, wait: Callable[[float], Steps[bool]]) -> Steps[bool]:
     """Run the steps of `wait` with a timeout. `wait` gets the monotonic time at which to give up and return False.
 
-    An outage that lasts until then raises its error: False would claim that another client is in the way.
+    If the cluster is unreachable until that time, the error is raised. Returning False would wrongly say that another
+    client holds the lock or the barrier.
     """
     if timeout is None:
         return (yield from wait(math.inf))
@@ -146,9 +153,9 @@ def within(timeout: float | None, wait: Callable[[float], Steps[bool]]) -> Steps
 
 
 def is_outage(error: KvorumError) -> bool:
-    """Whether the error means that the client has retried a call until its timeout.
+    """Whether the error means that the cluster was unavailable, so that the client has retried until its timeout.
 
-    Other errors come at once, and would come again.
+    Other errors are returned without a retry, and a repeated request would get them again.
     """
     return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 

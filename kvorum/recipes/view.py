@@ -64,8 +64,9 @@ def _calling_instruction() -> tuple[int, ...]:
 class _Copy(threading.local):
     """The state that this thread is copying with dict(view) or {**view}, so that the copy shows one revision.
 
-    Both iterate over keys() and then look each key up, in one bytecode instruction. So the lookups of that instruction
-    read the state whose keys it has got.
+    Both forms iterate over keys() and then look each key up, all within one bytecode instruction. The iteration records
+    that instruction and the current state here. Lookups from the same instruction then read the recorded state, even if
+    the view has changed since.
     """
 
     instruction: tuple[int, ...] = ()
@@ -191,15 +192,15 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         return self._current().kvs.get(to_bytes(key))
 
     def keys(self) -> KeysView[bytes]:
-        """The keys. The result follows the view, as that of a dict does, and each iteration shows one revision."""
+        """The keys, as a live view like that of a dict. Each iteration shows the keys of a single revision."""
         return _Keys(self)
 
     def values(self) -> ValuesView[bytes]:
-        """The values. The result follows the view, as that of a dict does, and each iteration shows one revision."""
+        """The values, as a live view like that of a dict. Each iteration shows the values of a single revision."""
         return _Values(self)
 
     def items(self) -> ItemsView[bytes, bytes]:
-        """The pairs of key and value. The result follows the view, and each iteration shows one revision."""
+        """The (key, value) pairs, as a live view like that of a dict. Each iteration shows a single revision."""
         return _Items(self)
 
     def __getitem__(self, key: Key) -> bytes:
@@ -240,9 +241,13 @@ class View(BaseView):
                 return self._client.watch_prefix_response(self._prefix, **self._watch_options())
 
     def _run(self) -> None:
+        """The view's thread: apply the watch's responses, and read all keys again whenever the watch ends.
+
+        An error that ends the thread is stored, so that readers of the view raise it.
+        """
         try:
             while not self._closed:
-                with contextlib.suppress(KvorumError):  # the reload finds out whether the cause lasts
+                with contextlib.suppress(KvorumError):  # if the cause persists, the reload meets it too
                     for response in self._responses:
                         self._announce(self._follow(response))
                 self._reload()
@@ -255,7 +260,10 @@ class View(BaseView):
             self._cancel()
 
     def _reload(self) -> None:
-        """Read all keys again as soon as a node responds. Raises ClientClosed if the client has been closed."""
+        """Read all keys again as soon as a node responds, and start a new watch from that read.
+
+        Raises Refused if the cluster refuses the read, and ClientClosed if the client has been closed.
+        """
         while not self._closed:
             try:
                 self._responses, self._cancel = self._read()
@@ -266,7 +274,10 @@ class View(BaseView):
             time.sleep(RETRY_SECONDS)
 
     def _announce(self, changed: Changes) -> None:
-        """Call the callbacks with the changes, and then wake the waiters. So they have run when wait() returns."""
+        """Call the callbacks with the changes, and then wake the threads in wait() and wait_for().
+
+        This order ensures that the callbacks have run when wait() returns.
+        """
         if not changed:
             return
         for callback in self._callbacks:
@@ -286,7 +297,7 @@ class View(BaseView):
         return self.wait_for(lambda _: self._announced >= revision, timeout)
 
     def wait_for(self, true: Callable[[Self], bool], timeout: float | None = None) -> bool:
-        """Wait until `true(view)`. False after `timeout` seconds, or if the view is closed."""
+        """Wait until the predicate `true(view)` holds. False after `timeout` seconds, or if the view is closed."""
         self._current()  # in a forked child, the condition may be locked
         with self._changed:
             self._changed.wait_for(lambda: self._closed or self._holds(true), timeout)

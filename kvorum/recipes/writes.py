@@ -1,7 +1,8 @@
 """How a recipe resolves a write whose response is lost: it sends the write again.
 
-Without a session, as over gRPC, each attempt is a write of its own. One without a response may have been applied, or
-may be applied after the recipe has gone on, as when a paused member resumes. So each write must be harmless then:
+Only a client session lets the cluster recognize a resent write. Without one, as over gRPC, each attempt is a write of
+its own. An attempt without a response may have been applied, or may be applied after the recipe has gone on, as when a
+paused member resumes. So each write must be harmless then:
 
     grant a lease               a spare lease has no keys, and expires
     revoke a lease              its ID is not used again
@@ -36,14 +37,15 @@ class Write:
     def __init__(self, step: api.Request[Any] | Grant) -> None:
         self._step = step
         self.attempts = 0
-        """The number of attempts that may be applied, including one that is in flight or has a response."""
+        """How many times the write was sent, not counting the attempts that definitely failed."""
         self.doubt: Ambiguous | None = None
-        """The error of the first attempt, if its outcome is unknown."""
+        """The first attempt's Ambiguous error, if it is unknown whether that attempt was applied. Otherwise None."""
 
     def resolve(self) -> Steps[Any]:
-        """Send the write, repeat it while its outcome is unknown, and return the first response.
+        """Send the write, repeat it while its outcome is unknown, and return the first response that arrives.
 
-        If `doubt` is set afterwards, a comparison may have failed because of an earlier attempt.
+        If none arrives in time, raises the first attempt's Ambiguous error. If `doubt` is set after a return, an
+        earlier attempt may have been applied too, and may be the reason why a transaction's comparison has failed.
         """
         began = monotonic()
         try:
@@ -85,8 +87,10 @@ def resolving_until(doubt: Ambiguous, began: float, timeout: float | None = None
 
 
 def _is_transient(error: Exception) -> bool:
-    """Whether a member or a connection has failed. etcd reports some of its shutdowns and dropped proposals as
-    CANCELLED or UNKNOWN."""
+    """Whether the error comes from a failed member or connection, so that a retry may succeed.
+
+    etcd reports some of its shutdowns and dropped proposals as CANCELLED or UNKNOWN.
+    """
     if isinstance(error, Ambiguous):
         return error.code in (Code.UNAVAILABLE, Code.CANCELLED, Code.UNKNOWN)
     return isinstance(error, Unavailable) and error.code is Code.UNAVAILABLE

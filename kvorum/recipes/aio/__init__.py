@@ -83,7 +83,7 @@ class Election(BaseElection):
         return await run(self._client, self._campaign(entry, value, timeout), entry.abandon)
 
     async def proclaim(self, value: Key) -> None:
-        """Change the leader's value. Raises NotLeading."""
+        """Change the value that this leader has published. Raises NotLeading if this candidate does not lead."""
         await run(self._client, self._proclaim(value))
 
     async def resign(self) -> None:
@@ -122,6 +122,10 @@ class Election(BaseElection):
     async def _observe(
         self, observed: Observed, convert: Callable[[pb.RangeResponse], Any]
     ) -> AsyncGenerator[Any, None]:
+        """Yield each new leader and value, passed through `convert`. `observed` filters out repetitions.
+
+        Waits for a leader, watches its key until the key is deleted or the watch is compacted, and starts over.
+        """
         while True:
             found = await run(self._client, self._await_leader())
             if observed.is_new(found):
@@ -137,7 +141,7 @@ class Election(BaseElection):
                             break
 
     async def close(self) -> None:
-        """Resign, or end a campaign."""
+        """Resign if this candidate leads, and withdraw if its campaign is still waiting."""
         entry = self._entry
         await run(self._client, self._close(entry), abandoning(entry), shielded=True)
 
@@ -205,7 +209,7 @@ class Counter(BaseCounter):
         return await run(self._client, self._value())
 
     async def add(self, amount: int = 1) -> int:
-        """Add `amount` and return the new value. After Ambiguous, the addition may have been applied."""
+        """Add `amount` and return the new value. If this raises Ambiguous, the addition may have been applied."""
         return await run(self._client, self._add(amount))
 
 
@@ -257,6 +261,7 @@ class Instance:
             self._task = asyncio.get_running_loop().create_task(self._again())
 
     async def _again(self) -> None:
+        """Register the instance again, and retry until that succeeds or the client is closed."""
         failure = None
         while True:
             try:

@@ -28,8 +28,8 @@ _Find = Callable[[], QueueEntry | None]
 def _coroutine_function(function: F) -> F:
     """Mark a function that returns a coroutine, so that `inspect` reports it as an `async def`.
 
-    Frameworks await only such functions. A real `async def` could not see the task that calls it, because
-    asyncio.wait_for() and shield() run it in another.
+    Frameworks await only such functions. A Lock's methods cannot be a real `async def`, because they must identify the
+    calling task, and asyncio.wait_for() and shield() run a coroutine's body in another task.
     """
     if sys.version_info >= (3, 12):
         return inspect.markcoroutinefunction(function)
@@ -42,7 +42,7 @@ class AsyncHolder(Holder):
     _client: AsyncClient
 
     def _finder(self) -> _Find:
-        """A function that returns the present caller's acquisition, in whichever task it runs."""
+        """A function that returns the acquisition of the task that calls this method, even if another task calls it."""
         return self._entry
 
     @_coroutine_function

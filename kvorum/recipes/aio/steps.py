@@ -1,11 +1,16 @@
 """Runs a recipe with the asyncio client, and rolls it back when its task is cancelled.
 
-A cancellation never interrupts a write: the task waits for the response, up to the client's timeout, so that the recipe
-can undo the write. A recipe with an `undo`, which works in the background, waits only CANCEL_SECONDS for each step.
-The cancellation is raised in the recipe once. During a read or a wait, it is raised immediately.
-During a write, it is raised in place of the next step. That next step must therefore not be a cleanup step: a recipe
-yields None before it starts to clean up. All later steps are shielded, so a second cancellation does not interrupt the
-cleanup. The exception is a Pause, which raises the cancellation again, so that a cancelled task repeats no write.
+A recipe is a generator that yields *steps*, such as requests and waits (kvorum.recipes.steps). A step is *shielded* if
+a cancellation does not interrupt it.
+
+A write is always shielded: the task waits for the response, up to the client's timeout, so that the recipe can undo the
+write. If run() has an `undo` function, which cleans up in the background, a cancelled task waits only CANCEL_SECONDS
+for each step.
+
+The cancellation is raised in the recipe once. During a read or a wait, it is raised immediately. During a write, it is
+raised in place of the next step. That next step must therefore not be a cleanup step: a recipe yields None before it
+starts to clean up. All later steps are shielded, so a second cancellation does not interrupt the cleanup. The exception
+is a Pause, which raises the cancellation again, so that a cancelled task repeats no write.
 
 Private (docs/reference/python.md).
 """
@@ -49,7 +54,10 @@ async def run(
 
 
 async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: float | None) -> T:
-    """Run the steps, and defer a cancellation as the module's docstring describes.
+    """Perform each step that the recipe yields, send it the result or the error, and return the recipe's result.
+
+    A shielded step runs in a task of its own. A cancellation is remembered in `cancelled`, thrown into the recipe as
+    the module's docstring describes, and raised to the caller when the recipe has ended.
 
     `patience` is how many seconds a shielded step may still take after a cancellation. None sets no limit.
     """
@@ -81,7 +89,7 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
                 while not task.done():
                     try:
                         await asyncio.wait([task], timeout=None if cancelled is None else patience)
-                        task.cancel()  # if it is not done
+                        task.cancel()  # no effect unless `patience` has run out
                     except asyncio.CancelledError as stop:
                         cancelled = stop
                 outcome = task.result()

@@ -51,7 +51,7 @@ class View(BaseView):
 
     async def _run(self, responses: AsyncWatch) -> None:
         while True:
-            with contextlib.suppress(KvorumError):  # the reload finds out whether the cause lasts
+            with contextlib.suppress(KvorumError):  # if the cause persists, the reload meets it too
                 async with responses:
                     async for response in responses:
                         await self._announce(self._follow(response))
@@ -63,7 +63,10 @@ class View(BaseView):
         self._wake()
 
     async def _reload(self) -> AsyncWatch:
-        """Read all keys again as soon as a node responds. Raises ClientClosed if the client has been closed."""
+        """Read all keys again as soon as a node responds, and return a new watch that continues from that read.
+
+        Raises Refused if the cluster refuses the read, and ClientClosed if the client has been closed.
+        """
         while True:
             try:
                 return await self._read()
@@ -97,7 +100,7 @@ class View(BaseView):
         return await self.wait_for(lambda _: self._announced >= revision, timeout)
 
     async def wait_for(self, true: Callable[[Self], bool], timeout: float | None = None) -> bool:
-        """Wait until `true(view)`. False after `timeout` seconds, or if the view is closed."""
+        """Wait until the predicate `true(view)` holds. False after `timeout` seconds, or if the view is closed."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout):
                 while not (self._closed or self._holds(true)):
