@@ -24,7 +24,7 @@ def warn(old: str, new: str) -> None:
 
 
 def ignored(argument: str, reason: str) -> None:
-    """Emit a UserWarning for an argument without effect. It cannot be rejected, because a release accepted it."""
+    """Emit a UserWarning that `argument` has no effect. Raising would break programs that an earlier release ran."""
     _warn_caller(f"{argument} has no effect {reason}", UserWarning)
 
 

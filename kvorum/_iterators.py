@@ -128,6 +128,8 @@ class GuardedAsyncGenerator(_Guard[Any], AsyncGenerator[T, None]):
 
 
 def guarded(generate: Callable[P, Iterator[T]]) -> Callable[P, Generator[T, None, None]]:
+    """Decorate a generator function, so that after an exception every further read of its generator raises too."""
+
     @functools.wraps(generate)
     def start(*args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
         return GuardedGenerator(functools.partial(generate, *args, **kwargs), restarts=False)

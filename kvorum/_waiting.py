@@ -1,4 +1,4 @@
-"""Waits for an Ending, in a thread or in a task, and wakes a thread that polls."""
+"""Waits for the end of a lease or a lock (an Ending), in a thread or in a task, and wakes a thread that polls."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from time import monotonic
 from kvorum.core.ending import Ending
 
 SIGNAL_SECONDS = 1.0
-"""The longest time for which the main thread blocks at once. A signal does not wake it if the signal arrives just
-before it blocks, or in another thread. Python then runs the handler only when the wait ends."""
+"""The longest time for which the main thread blocks at once, and so the longest delay of a signal handler.
+
+A signal does not wake the main thread if it arrives just before that thread blocks, or is delivered to another thread.
+Python then runs the handler only when the wait ends.
+"""
 _BLOCK_SECONDS_MAX = 86_400.0  # a lock takes no infinite timeout
 
 

@@ -180,7 +180,7 @@ class LeaseProvided(Refused):
 
 
 class TooManyOps(Refused):
-    """A list of a transaction exceeds the server's --max-txn-ops, which is 128 by default."""
+    """A transaction has more comparisons, or more operations in a branch, than --max-txn-ops (default 128) allows."""
 
     code = Code.INVALID_ARGUMENT
     text = "etcdserver: too many operations in txn request"
@@ -591,50 +591,65 @@ class Stopped(Ambiguous):
 
 
 class ResponseLost(Ambiguous):
-    """The write was applied, but its response was dropped. Raised instead of ReturnsTooMuch while the cluster has older
-    members without that limit, and for a large response that does not fit into the connection's buffer."""
+    """The write was applied, but its response was too large and was dropped.
+
+    This happens if the response does not fit into the connection's buffer. It also replaces ReturnsTooMuch while the
+    cluster has older members, which do not refuse such a write.
+    """
 
     code = Code.INTERNAL
     text = "kvorum: the write was applied, but its response is too large to send"
 
 
 class ResultNotKept(Ambiguous):
-    """A write was sent again, and its session no longer has the first result."""
+    """A write was sent again after a lost response, and the cluster no longer has the first attempt's result.
+
+    The cluster keeps such results in the client's session, so that it applies each write only once.
+    """
 
     code = Code.ABORTED
     text = "kvorum: the result of the write is no longer kept"
 
 
 class SessionNotFound(Refused):
-    """The session has expired or was closed. Clients handle this by opening a new one."""
+    """The client's session, which makes its writes exactly-once, has expired or was closed.
+
+    Clients handle this by opening a new one.
+    """
 
     code = Code.NOT_FOUND
     text = "kvorum: session not found"
 
 
 class SessionsUnsupported(Refused):
-    """A member runs a release without sessions. Clients then send each write once."""
+    """A member runs a release without sessions, which make it safe to resend a write.
+
+    Clients then send each write once.
+    """
 
     code = Code.FAILED_PRECONDITION
     text = "kvorum: sessions need a newer release on every member"
 
 
 class ChangesDropped(Refused):
-    """The cluster no longer has the changes after this position. A backup needs a new snapshot."""
+    """A continuous backup has asked for changes that the cluster no longer has. The backup needs a new snapshot."""
 
     code = Code.OUT_OF_RANGE
     text = "kvorum: the changes after this position have been dropped"
 
 
 class HistoryChanged(Refused):
-    """The position is from another cluster, or from before a restore or --force-new-cluster."""
+    """A continuous backup has asked for the changes after a position that is not in this cluster's history.
+
+    The position is from another cluster, or from before a restore or --force-new-cluster.
+    """
 
     code = Code.FAILED_PRECONDITION
     text = "kvorum: the position belongs to another history"
 
 
 class ChangesUnsupported(Refused):
-    """A member runs a release without the change feed."""
+    """A member runs a release without the change feed, from which a continuous backup reads."""
 
     code = Code.FAILED_PRECONDITION
     text = "kvorum: the change feed needs a newer release on every member"

@@ -1,4 +1,4 @@
-"""The events of a watch, where python-etcd3 has them."""
+"""The event classes of a watch, under the module name that python-etcd3 uses for them."""
 
 from kvorum.results import DeleteEvent, Event, PutEvent
 

@@ -132,9 +132,9 @@ def message_of(text: bytes, kind: type[Message]) -> Message:
 
 
 def filling(message: Message, text: bytes) -> Iterator[None]:
-    """Fill an empty message from JSON text, as `message_of` does, but yield before each value is converted.
+    """Fill an empty message from JSON text, as `message_of` does, but in steps between which the caller can pause.
 
-    The first step parses the whole text.
+    The generator yields before each value is converted. Its first step parses the whole text.
     """
     if len(text) > VALUES_MAX and text.count(b",") + text.count(b"[") + text.count(b"{") > VALUES_MAX:
         raise BadJson("json: too many values")
@@ -184,6 +184,10 @@ def _syntax(error: json.JSONDecodeError) -> str:
 
 
 def _fill(message: Message, value: Any, depth: int) -> Iterator[None]:
+    """Set the fields of `message` from the decoded JSON object `value`, and yield before each field and list item.
+
+    `depth` is the number of nesting levels that are still allowed. Raises BadJson.
+    """
     if not isinstance(value, dict):
         _mismatch(value, "map[string]json.RawMessage")
     if not depth:

@@ -62,9 +62,11 @@ class Curve(NamedTuple):
 
 
 class Referral(NamedTuple):
-    """The end of an error text that tells a local client how to connect (docs/internals/protocol.md). `endpoint` is the
-    native address of member `member_id`, or "" for the address that the client has dialed. `key_file` is "" if the
-    client needs no node key."""
+    """A suffix of a node's error text that tells a local client how to connect (docs/internals/protocol.md).
+
+    `endpoint` is the native address of member `member_id`, or "" for the address that the client has dialed. `key_file`
+    is the path of the node key, or "" if the client needs none.
+    """
 
     endpoint: str = ""
     member_id: int = 0
@@ -113,10 +115,10 @@ def is_loopback(address: str) -> bool:
 
 
 class Keyring:
-    """The keys of one client, which its transports share. The arguments and errors are those of Curve.of.
+    """The CURVE keys of one client, which its transports share. The arguments and errors are those of Curve.of.
 
-    A client that has used a node key does not fall back while that file exists: on loopback it accepts neither a peer
-    without a key nor a key of another account. Otherwise a process that takes the port while the node restarts would
+    Once a client has used a node key, and as long as that file exists, it accepts neither a loopback peer without a key
+    nor a key file that another account owns. Otherwise a process that takes the port while the node restarts would
     receive the client's password and writes.
     """
 
@@ -139,7 +141,10 @@ class Keyring:
         self._used_file = other._used_file
 
     def reread(self) -> Curve | None:
-        """The given keys, for a new connection. A file that is missing or half written keeps its last key."""
+        """Reload the key files that the program has named, and update and return `given`. None without such files.
+
+        For a file that is missing or half written, the previous key is kept.
+        """
         keys = self.given
         if keys is not None and self._files:
             with contextlib.suppress(OSError, ValueError):
@@ -150,11 +155,14 @@ class Keyring:
         return keys
 
     def current(self) -> Curve | None:
-        """The keys for a new connection of a watch."""
+        """The keys for a new connection of a watch: those in the program's key files, or else the node key, if any."""
         return self.reread() or self.found
 
     def node_key(self, path: str) -> Curve | None:
-        """The node key in this file. None if it is unreadable, or belongs to another account than the last one."""
+        """Read the node key in this file, and remember the file as the one in use.
+
+        Returns None if the file is unreadable, or if its owner differs from that of the file that was in use before.
+        """
         found = read_node_key(path)
         used = read_node_key(self._used_file)
         if found is None or (used is not None and used[1] != found[1]):

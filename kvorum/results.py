@@ -45,7 +45,10 @@ class KVMetadata(NamedTuple):
 
 
 class Member(NamedTuple):
-    """A member of the cluster. `client_urls` are for etcd's clients. The response to Hello has the native endpoints."""
+    """A member of the cluster.
+
+    `client_urls` are for etcd's clients. The endpoints for kvorum's own protocol are in the response of hello().
+    """
 
     id: int
     name: str
@@ -220,8 +223,11 @@ class WatchResponse:
 
 
 class TxnResponses(list[Any]):
-    """One response for each operation that ran. The methods return one with its type, or raise TypeError if the
-    operation was of another kind. `revision` is the store's revision after the transaction."""
+    """A list with one response for each operation of a transaction that ran.
+
+    get(), put(), delete() and txn() return the response at an index with its precise type, or raise TypeError if the
+    operation was of another kind. `revision` is the store's revision after the transaction.
+    """
 
     revision = 0
     _message: pb.TxnResponse
@@ -285,8 +291,11 @@ def pairs(answer: pb.RangeResponse) -> list[tuple[bytes, KVMetadata]]:
 
 
 def txn_answers(answer: pb.TxnResponse) -> TxnResponses:
-    """One response for each operation: a list of pairs for a get, (succeeded, responses) for a nested txn, else the
-    message."""
+    """Convert a TxnResponse into a list with one response for each operation.
+
+    A get gives a list of (value, KVMetadata), a nested transaction gives (succeeded, responses), and a put or a delete
+    gives its protobuf message.
+    """
     return _txn_responses(answer, answer.header)
 
 

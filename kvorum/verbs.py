@@ -60,7 +60,10 @@ T = TypeVar("T")
 
 
 class Ask(NamedTuple, Generic[T]):
-    """A Request with other names for two fields. Its properties make it usable as a Request."""
+    """The old form of a Request, in which `payload` is named `request`, and `idempotent` is named `again`.
+
+    It has the new names as properties, so it is usable as a Request.
+    """
 
     method: int
     request: bytes

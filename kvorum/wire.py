@@ -37,7 +37,7 @@ __all__ = [
 ]
 
 PROTOCOL = 1
-"""The protocol version in Hello."""
+"""The version of this protocol, which a client and a node compare in the Hello call that opens a connection."""
 
 HEADER: Final = struct.Struct("<IBBHQ")
 """The header of a record: the length of its payload, its method, kind, status and ID."""
@@ -60,24 +60,38 @@ class Kind(IntEnum):
     STREAM_RESUME = 6
     STREAM_SHARE = 7
     TOKEN = 8
-    """An auth token, in the payload, for the slot `id` of this connection. It has no reply."""
+    """A record that stores the auth token in its payload in slot number `id` of this connection. It has no reply.
+
+    Later requests name that slot in their `status`.
+    """
     CLIENT = 9
-    """Internal to a node: the payload is the IP address of a gateway's client, and `id` >> 32 identifies its
-    connection, as in the IDs of its calls. An empty payload means that the client has disconnected or, to a gateway,
-    that it must be disconnected."""
+    """Internal to a node: a notice about one client of a gateway, the process that serves etcd's API.
+
+    `id` >> 32 identifies the client's connection, as in the IDs of its calls. From a gateway, the payload is the IP
+    address of a new client, or empty if the client has disconnected. Sent to a gateway, an empty payload tells it to
+    disconnect the client.
+    """
     PART = 10
-    """A part of a large reply. The first one has status 1, and begins with the total length as a u32. An empty one
-    ends the reply to a cancelled call."""
+    """A part of a large reply. The first part has status 1, and begins with the reply's total length as a u32.
+
+    An empty part ends the reply to a cancelled call.
+    """
     SESSION = 11
-    """Assigns the writes that follow in this batch to the session in the payload. `id` is the lowest ID of a write
-    whose result the client still needs. It has no reply."""
+    """A record that assigns the writes after it in this batch to the session in its payload. It has no reply.
+
+    A session lets the cluster apply a resent write only once, and return its first result. `id` is the lowest ID of a
+    write whose result the client still needs.
+    """
     RECORDED_ERROR = 12
-    """A reply with an error that the session has recorded as the write's result."""
+    """An error reply that the client's session has stored as the write's result, so a resend gets the same error."""
     CHUNK = 13
     """The next piece of a large batch from a node. `status` is 1 if more follow, and 0 in the last."""
     UNREAD = 14
-    """Internal to a node: the payload (u64) is the number of response bytes that a gateway holds for the connection
-    `id` >> 32. The highest bit is set if the client withholds flow control from them."""
+    """Internal to a node: a gateway's report of the response bytes that one of its clients has not read yet.
+
+    `id` >> 32 identifies the client's connection, and the payload is the number as a u64. Its highest bit is set if the
+    client grants these responses no HTTP/2 flow-control window.
+    """
 
 
 class Method(IntEnum):
@@ -167,14 +181,17 @@ class Access(IntEnum):
     KEYS = 2
     """A user whose permissions cover what the request touches (storage/state/permissions.py)."""
     SELF = 3
-    """A user that exists, and whose permissions cover what the request touches, as for KEYS."""
+    """The rule of KEYS, and the user must also still exist. It is for reading one's own user and roles."""
     ROOT = 4
     MEMBER = 5
     """Only members, which propose the method themselves. Clients cannot call it."""
 
 
 class Effect(IntEnum):
-    """Whether a call may be sent twice. The gateway ends a write so that no client library resends it."""
+    """Whether a call is safe to send twice.
+
+    The gRPC gateway uses it to report a failed write in a way that makes no client library resend it.
+    """
 
     READ = 0
     """A call that is harmless to repeat. That includes keep-alives, logins and defragmentation."""
@@ -201,10 +218,12 @@ class Definition(NamedTuple):
     audited: bool
     """Whether the audit log records a successful call even without --audit-log-reads."""
     namespaced: bool
-    """Whether a client's namespace rewrites the keys in the method's messages. Watches get their namespace before they
-    are encoded."""
+    """Whether a client with a namespace (a key prefix) rewrites the keys in the method's encoded messages.
+
+    It is false for watches, which get the prefix before they are encoded.
+    """
     in_session: bool
-    """Whether a client sends the method in its session, which applies it exactly once."""
+    """Whether a client sends the method in its session, so that the cluster applies a resent call only once."""
     cancellable: bool
     """Whether a call can be a long read, which the gateway cancels when its client stops waiting.
 
@@ -475,8 +494,11 @@ DEFINITIONS: Final[dict[int, Definition]] = {
         audited=False, namespaced=False, in_session=False, cancellable=False, slow=False,
     ),
 }
-"""The methods that a client may call. Members apply log entries by `access` and `in_session`, so changing these for a
-released write needs a feature level."""
+"""The methods that a client may call.
+
+`access` and `in_session` affect how members apply log entries. So changing them for a released write needs a new
+feature level, which takes effect only when all members support it (docs/internals/requests.md).
+"""
 # fmt: on
 
 METHODS: dict[Method, Shape] = {Method(method): definition.shape for method, definition in DEFINITIONS.items()}

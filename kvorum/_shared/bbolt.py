@@ -122,7 +122,10 @@ class Database:
             yield from leaf
 
     def _meta(self, at: int) -> tuple[int, int, int, int] | None:
-        """(txid, page size, root, end) of the meta page at `at`. None if there is no valid one."""
+        """(transaction ID, page size, root page, page count) from the meta page at the offset `at`.
+
+        None if there is no valid meta page there.
+        """
         data = self._read(at, PAGE.size + META_BODY.size + CHECKSUM.size)
         if len(data) < PAGE.size + META_BODY.size + CHECKSUM.size or not PAGE.unpack_from(data)[1] & META:
             return None
@@ -181,7 +184,10 @@ def _inline(page: bytes) -> Iterator[tuple[bytes, int, int]]:
 
 
 def _elements(page: bytes, flags: int, count: int, expected: int) -> list[Entry]:
-    """The elements of a leaf, which must all have the `expected` flags."""
+    """The (key, value) pairs of a leaf page, given the `flags` and the `count` in its header.
+
+    Each element must have the flags `expected`: BUCKET for a bucket, 0 for a plain key. Raises Damaged otherwise.
+    """
     at = PAGE.size
     step = LEAF_ELEMENT.size
     size = len(page)

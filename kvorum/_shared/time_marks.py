@@ -1,15 +1,17 @@
-"""Finds the place of a time in a sequence of changes whose time marks can be wrong. The store and the archive share it.
+"""Finds where a time falls in a sequence of changes whose timestamps can be wrong, for the store and for backups.
 
-A mark is a place, such as a revision, and the time of the changes from there to the next mark. With correct clocks the
-marks ascend and pass a time T once. If a clock was wrong, they can pass it several times:
+A *mark* is a place, such as a revision, and the time of the changes from there to the next mark. A *crossing* is a pair
+of neighbouring marks between which the time rises past the wanted time T. With correct clocks the marks ascend, and
+there is one crossing. If a clock was wrong, there can be several:
 
     marks   10   86411   13   19        T = 16
               ▲             ▲           the crossings (10, 86411) and (13, 19)
 
-The narrowest crossing is taken if it explains all others: its bracket lies inside theirs, and each of them is the jump
-to or from an excursion without which the marks would ascend there. Otherwise the same period was recorded twice, and
-the result is the range from the first crossing to the last. The result is also a range if a mark next to the crossing
-is itself contradicted, because its changes can be on either side of T. Pure.
+The narrowest crossing is taken if it explains all others. That means that its interval lies inside theirs, and that
+each of them is the jump to or from an *excursion*: a run of wrong marks, like 86411, without which the marks would
+ascend there. Otherwise the same period was recorded twice, and the result is the range from the first crossing to the
+last. The result is also a range if a step back of the clock casts doubt on a mark next to the crossing, because the
+changes of that mark can be on either side of T. Pure.
 """
 
 from __future__ import annotations
@@ -20,11 +22,15 @@ from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 BACK_MS: Final = 1000
-"""The smallest step back in the marks that shows a wrong clock. A smaller one is a delay between members, and counts as
-time standing still."""
+"""The smallest decrease from one mark to the next that is taken as proof of a wrong clock.
+
+A smaller decrease is a delay between members, and is treated as if both marks had the same time.
+"""
 ERROR_FACTOR: Final = 10
-"""The assumed bound on a clock's error, as a multiple of the step back that it has caused. The step shows only the
-error less the idle time around it."""
+"""The assumed bound on a clock's error, as a multiple of the decrease that it has caused in the marks.
+
+The decrease understates the error, because the real time that passed between the two marks offsets a part of it.
+"""
 
 Place = TypeVar("Place")
 
@@ -40,21 +46,22 @@ class Cut(Generic[Place]):
     first: Place
     last: Place
     overruled: bool
-    """Whether marks elsewhere contradict this result, and were taken for those of a wrong clock."""
+    """Whether the marks cross the time elsewhere too, and those crossings were dismissed as a wrong clock's."""
 
 
 def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Place]:
-    """Where the changes after `time_ms` begin: at the place of a mark, or at `end`.
+    """Find where the changes after `time_ms` begin: at the place of a mark, or at `end`.
 
-    `marks` are in the order of the changes. They should end with the time at which the sequence was complete, at the
-    place `end`. Of an ascending run, only the first and last marks and the two around `time_ms` matter.
+    `marks` are (place, time in ms), in the order of the changes. The last one should have the place `end` and the time
+    at which the sequence was complete. The caller may thin out an ascending run of marks: only its first and last marks
+    and the two around `time_ms` matter.
     """
     kept = _turning_points(marks, time_ms)
     places = [end, *(place for place, _ in kept), end]
     times = [-math.inf, *(time for _, time in kept), math.inf]
-    # The crossings: indexes at which the marks pass `time_ms`, upwards and downwards.
+    # The indexes at which the marks pass `time_ms`: upwards (the crossings), and downwards between two crossings.
     ups = [at for at in range(1, len(times)) if times[at - 1] <= time_ms < times[at]]
-    downs = [at for at in range(1, len(times)) if times[at] <= time_ms < times[at - 1]]  # one between two ups
+    downs = [at for at in range(1, len(times)) if times[at] <= time_ms < times[at - 1]]
     best = min(ups, key=lambda at: times[at] - times[at - 1])
     before, after = times[best - 1], times[best]
     # The narrowest crossing wins only if it explains every other one as a wrong clock's excursion.
@@ -69,7 +76,8 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
             first, last = ups[0], ups[-1]
 
     is_decided = first == last
-    # Widen the result over the marks that a later step back contradicts: they may be on either side of `time_ms`.
+    # A mark is suspect if the marks step back between it and the crossing. Widen the result to include it if its
+    # assumed error (ERROR_FACTOR) could put it on the other side of `time_ms`.
     before, after = min(times[at - 1] for at in ups if first <= at <= last), times[last]
     for at in range(1, first - 1):
         if times[at] <= time_ms < times[at] + ERROR_FACTOR * (times[at] - before):
@@ -81,7 +89,10 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
 
 
 def _turning_points(marks: Iterable[tuple[Place, int]], time_ms: int) -> list[tuple[Place, int]]:
-    """The marks on both sides of each step back and of each crossing, and the first and the last."""
+    """Reduce `marks` to those that cut() needs.
+
+    These are the first, the last, and the two on either side of each decrease and of each crossing of `time_ms`.
+    """
     kept: list[tuple[Place, int]] = []
     is_needed = True  # whether the newest kept mark stays, whatever follows
     for place, time in marks:

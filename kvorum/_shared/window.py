@@ -1,9 +1,10 @@
 """Decides how many pieces of a transfer are in flight, so that the link stays busy and its queue stays short.
 
-The window is what the transfer moves in one round trip of the idle link plus a short time in queues. While little
-queues, it doubles with each round trip, like TCP's. When the link, the source or the receiver's disk is the limit,
-responses take longer, and it stops growing or shrinks. So other messages on the same link wait only briefly, and on a
-slow link there is one request at a time. Pure.
+The receiver of a transfer, such as a snapshot, requests it from the *source* piece by piece. The *window* is the number
+of pieces that the transfer moves in one round trip of the idle link plus a short time in queues. While little queues,
+it doubles with each round trip, like TCP's. When the link, the source or the receiver's disk is the limit, responses
+take longer, and it stops growing or shrinks. So other messages on the same link wait only briefly, and on a slow link
+there is one request at a time. Pure.
 """
 
 from __future__ import annotations
@@ -11,12 +12,14 @@ from __future__ import annotations
 import math
 
 QUEUE_SECONDS_MIN = 0.02
-"""The lower bound on the time that pieces may wait in queues, which is otherwise one round trip."""
+"""The lower bound on the queueing delay that the window aims for. Within the bounds, that is one round trip."""
 QUEUE_SECONDS_MAX = 0.1
-"""The upper bound on the time that pieces may wait in queues."""
+"""The upper bound on the queueing delay that the window aims for."""
 HOLD_SECONDS = 1.0
-"""How long after the last request the source is told that its pieces are still being read. Such a pause occurs because
-a shrinking window sends no requests."""
+"""How long a receiver may go without a request before it sends a keep-alive, so that the source keeps the data.
+
+Such a pause occurs while the window shrinks: the receiver then only reads the pieces that it has requested already.
+"""
 
 
 class Window:

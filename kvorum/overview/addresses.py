@@ -1,4 +1,8 @@
-"""The addresses at which a member may be reached, given the endpoint that has reached its cluster. Pure."""
+"""Lists the addresses at which each member may be reached, given the endpoint that has reached its cluster.
+
+A member has a *native* address, for kvorum's own protocol, and client URLs, for etcd's. *Hello* is kvorum's handshake,
+whose response identifies the node and lists the members' native addresses. Pure.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +17,11 @@ PIN = "#"
 def addresses(
     hello: pb.HelloResponse, members: Iterable[pb.Member], via: str, *, client_urls: bool = False
 ) -> dict[int, list[str]]:
-    """The addresses of each member by its ID, in the order to try.
+    """The addresses of each member by its ID, in the order to try. `via` is the endpoint that has returned `hello`.
 
-    They are its native address, its client URLs, and `via` as a load balancer. `via` is the endpoint that has returned
-    `hello`. The last two kinds apply only if it is a client URL. With `client_urls`, the client URLs always apply.
+    The native address comes first. The member's client URLs follow if `via` is itself a client URL, or if `client_urls`
+    is set. Last comes `via#ID`, if `via` may be a load balancer. That is assumed if the cluster has several members,
+    and `via` is a client URL that does not belong to exactly one of them.
     """
     natives = {one.member_id: [one.native] for one in hello.members if one.native}
     urls = {member.ID: list(member.clientURLs) for member in members}
@@ -37,12 +42,12 @@ def addresses(
 
 
 def is_grpc(hello: pb.HelloResponse) -> bool:
-    """Whether this Hello has come over gRPC: kvorum._connections.grpc lists the member without a native address."""
+    """Whether this Hello response has come over gRPC. The gRPC transport lists a member, but no native address."""
     return bool(hello.members) and not any(one.native for one in hello.members)
 
 
 def is_etcd(hello: pb.HelloResponse) -> bool:
-    """Whether the server has only etcd's methods, so that kvorum._connections.grpc has made this Hello up."""
+    """Whether the server has only etcd's methods. It then has no Hello, and the gRPC transport has built `hello`."""
     return is_grpc(hello) and not hello.name
 
 

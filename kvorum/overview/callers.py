@@ -11,9 +11,9 @@ from kvorum.overview.survey import Survey
 
 
 class Rates(NamedTuple):
-    """The load of one user or address: its calls per second, and the seconds that they use per second.
+    """The load of one user or address: its calls per second, and the members' time that these use, in s per second.
 
-    `seconds` is None if only members of an older release have seen this caller.
+    `seconds` is None if only members of an older release, which do not measure time, have seen this caller.
     """
 
     name: bytes
@@ -22,9 +22,10 @@ class Rates(NamedTuple):
 
 
 class Callers(NamedTuple):
-    """The busiest users and addresses of a cluster, ranked by time and then by calls.
+    """The busiest users and addresses of a cluster, ranked by the time that they use and then by their calls.
 
-    `total` is in calls per second. `missing` names the members that responded, but without their callers.
+    `total` is the calls per second of all callers. `missing` names the members that responded to the survey, but did
+    not report their callers.
     """
 
     total: float

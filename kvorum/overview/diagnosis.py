@@ -175,9 +175,9 @@ def _alarms(survey: Survey) -> Iterator[Problem]:
 
 
 def _obstacles(one: Seen, status: pb.StatusResponse) -> Iterator[Problem]:
-    """The reasons why --auto-reclaim does not clear a NOSPACE alarm.
+    """Report the reasons why --auto-reclaim does not clear this member's NOSPACE alarm.
 
-    A cause without a known code is given in the member's own words.
+    A reason that the metrics identify gets its text from _OBSTACLES. Otherwise the member's own error text is used.
     """
     known = [texts for code, texts in _OBSTACLES.items() if one.metrics.get(f"kvorum_reclaim_blocked_by_{code}")]
     said = [text.removeprefix(_NO_SPACE) for text in status.errors if text.startswith(_NO_SPACE)]
@@ -239,7 +239,10 @@ def lag(one: pb.StatusResponse, survey: Survey) -> int:
 
 
 def _lag_seconds(one: Seen, survey: Survey) -> float:
-    """The age of the oldest write that a member lacks, as the leader reports it. etcd and 0.7.0 report none."""
+    """The age of the oldest write that a member lacks, as the leader reports it.
+
+    0 if there is no leader, or if the leader does not report it, like etcd and kvorum 0.7.0.
+    """
     leader = survey.leader
     return 0.0 if leader is None else leader.metrics.get(f'kvorum_raft_peer_lag_seconds{{server_id="{one.id:x}"}}', 0.0)
 
@@ -265,7 +268,10 @@ _STRAIN = {
     "reads": ("Its reads are late: a tenth of them wait over {:.2f} s.", _BUSY),
     "rejections": ("It is overloaded, and rejects {:,.1f} requests per second.", _BUSY),
 }
-"""The problem and the remedy for each cause in cluster/apply/strain.py. Members before 0.3.0 report none."""
+"""The problem text and the remedy for each way in which a member can report that it stays slow or overloaded.
+
+The keys are the causes in cluster/apply/strain.py. Members before 0.3.0 report none.
+"""
 
 
 def _strain(survey: Survey) -> Iterator[Problem]:
@@ -290,6 +296,11 @@ def _quota(survey: Survey) -> Iterator[Problem]:
 
 
 def _disks(survey: Survey) -> Iterator[Problem]:
+    """Report each member whose data or WAL disk is nearly full.
+
+    On the data disk, the space for a snapshot of the whole store does not count as spare. Nor does the reserve at which
+    the member begins to refuse writes.
+    """
     for one, status in survey.answering:
         headroom = one.metrics.get("kvorum_disk_headroom_bytes", math.inf)  # members before 0.3.0 do not report it
         store = one.metrics.get("kvorum_store_size_bytes") or status.dbSize  # members before 0.7.0 do not report it
@@ -359,7 +370,10 @@ def _settings(survey: Survey) -> Iterator[Problem]:
 
 
 def _clocks(survey: Survey) -> Iterator[Problem]:
-    """Report the clocks that differ from the members' median, or else a median that differs from this machine's."""
+    """Report each member whose clock differs from the members' median.
+
+    If there is none, report a median that differs from this machine's clock.
+    """
     known = [(one, *one.clock_seconds) for one in survey.members if one.clock_seconds is not None]
     if not known:
         return

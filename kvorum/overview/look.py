@@ -1,4 +1,4 @@
-"""The look that a node's status page and the console share. Pure."""
+"""The style sheet and the HTML formatting that a node's status page and the web console share. Pure."""
 
 from __future__ import annotations
 

@@ -29,14 +29,15 @@ class Verdict(NamedTuple):
 
 
 def is_unadmitted(member: Seen) -> bool:
+    """Whether the member still waits to be admitted to the cluster, and so does not take part in Raft yet."""
     return member.waits and member.metrics.get("kvorum_raft_takes_part") == 0
 
 
 def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -> Verdict:
-    """Whether this member can stop.
+    """Whether this member can stop without costing the quorum, with a sentence that gives the reason.
 
-    `in_contact`: voters that cannot be surveyed from here, but are known to take part in Raft. They count as healthy
-    while the cluster serves.
+    `in_contact` has the IDs of voters that cannot be surveyed from here, but are known to take part in Raft. They count
+    as healthy as long as some voter serves reads.
     """
     member = next((one for one in survey.members if one.id == member_id), None)
     if member is None:

@@ -3,6 +3,9 @@
     endpoints ──Hello──▶ the first that responds ──MemberList──▶ every member, by id
     each member's endpoint ──Hello, MemberList──▶ this member, of this cluster, with the same members?
 
+Hello is kvorum's handshake. Its response has the ids of the cluster and the member, and an *instance id*, which
+identifies the running node.
+
 An address proves nothing. A member may advertise 127.0.0.1, which from another machine leads to that machine's member,
 and a restore or a lost disk may put another cluster at a known address. So a member counts as reached only after the
 node at its endpoint has reported the member's id and the cluster's id.
@@ -33,7 +36,10 @@ It must be thread-safe and have a timeout. It raises KvorumError.
 _HELLO = pb.HelloRequest(protocol=PROTOCOL).SerializeToString()
 _LINEARIZABLE = pb.MemberListRequest(linearizable=True).SerializeToString()
 _RECHECKS_MAX = 3
-"""How often differing member lists are read again. Replacing a member changes the list three times in a row."""
+"""The most times that the member lists are read again while they disagree.
+
+Replacing a member changes the list three times in a row.
+"""
 
 
 class Entry(NamedTuple):
@@ -49,7 +55,10 @@ class Entry(NamedTuple):
     disagreement: str = ""
     """How the member's own member list differs from the roster."""
     alternatives: tuple[str, ...] = ()
-    """The addresses to try if a new connection to the endpoint leads elsewhere, as behind a balancer."""
+    """Further addresses of the member, to try if a new connection to `endpoint` reaches another member.
+
+    That can happen behind a load balancer.
+    """
     is_founder: bool = False
     """Whether the member is known to be one of the cluster's initial members."""
 
@@ -58,9 +67,9 @@ class Roster(NamedTuple):
     cluster_id: int
     entries: list[Entry]
     outsiders: list[str]
-    """A sentence for each endpoint that the user named and whose node is not a member."""
+    """A problem description for each endpoint that the user named and whose node is not a member."""
     splits: tuple[str, ...] = ()
-    """A sentence for each member ID that several running nodes have."""
+    """A problem description for each member ID that several running nodes claim."""
 
 
 class _Node(NamedTuple):
@@ -87,10 +96,10 @@ class _Node(NamedTuple):
 
     @property
     def instance(self) -> str:
-        """An ID of the running node, which is equal on all routes to it. "" if it is unknown.
+        """An ID of the running node, which is the same at every address that leads to it. "" if it is unknown.
 
-        etcd and kvorum up to 0.5.0 have no instance id, so the name and the client URLs that they list for themselves
-        stand in.
+        etcd and kvorum up to 0.5.0 have no instance id. For them, it is the name and the client URLs that the node
+        lists for itself.
         """
         if self.hello.instance_id:
             return self.hello.instance_id
@@ -104,12 +113,12 @@ _Nodes = dict[str, _Node | errors.KvorumError]
 
 
 class RollCall:
-    """Discovers the members of one cluster. It can be used repeatedly.
+    """Discovers the members of one cluster, and an endpoint for each. It can be used repeatedly.
 
     Args:
       endpoints: the first that responds determines the cluster. If none of them responds later, the endpoints
         that its members have advertised are used.
-      client_urls: see addresses().
+      client_urls: try the members' client URLs even if the cluster was reached at a native address.
     """
 
     def __init__(self, ask: Ask, endpoints: Iterable[str], *, client_urls: bool = False) -> None:
@@ -133,7 +142,12 @@ class RollCall:
         return roster
 
     def _roster(self, nodes: _Nodes) -> Roster:
-        """Build the roster from the responses in `nodes`, and query the addresses that are still needed."""
+        """Build the roster from the responses in `nodes`, and query the addresses that are still needed.
+
+        Takes one node's member list as the reference, and orders each member's addresses: the one that worked last time
+        and the user's endpoints are preferred. Then finds the first address that reaches each member, and remembers it
+        for the next call. The user's endpoints that lead to no member become `outsiders`.
+        """
         via, first = self._first(nodes)
         cluster_id = self._cluster_id = first.ids[0]
         routes = addresses(first.hello, first.members.members, via, client_urls=self._client_urls)
@@ -167,10 +181,12 @@ class RollCall:
         return Roster(cluster_id, entries, outsiders, splits)
 
     def _splits(self, routes: dict[int, list[str]], nodes: _Nodes, first: _Node) -> tuple[str, ...]:
-        """A sentence for each member ID that several running nodes claim.
+        """A problem description for each member ID that several running nodes claim.
 
-        Compares the nodes at the user's endpoints with each other, and with those that `first` knows in their place.
-        Other advertised addresses do not count: beside a tunnel, they may lead to an unrelated node with default ids.
+        `first` is the node whose member list the roster follows, and `routes` has the addresses that it knows for each
+        member. The nodes at the user's endpoints are compared with each other. If `first` knows such a node's member
+        under other addresses, the nodes there are queried and compared too. Other advertised addresses are ignored: if
+        the user connects through a tunnel, they may lead to an unrelated node with the same default ids.
         """
         endpoints = list(self._given)
         for node in _responding(self._given, nodes).values():
@@ -227,7 +243,10 @@ class RollCall:
     def _reach(
         self, members: dict[int, pb.Member], routes: dict[int, list[str]], nodes: _Nodes, first: _Node
     ) -> list[Entry]:
-        """An entry for each member, with the first of its addresses that works, or else the first failure."""
+        """Try each member's addresses in `routes` in order, and return an Entry for each member.
+
+        The entry has the first address that leads to the member, or else the first failure. Consumes `routes`.
+        """
         entries = {id: Entry(member, "") for id, member in members.items()}
         given = _responding(self._given, nodes).values()
         instances = {node.ids: node.instance for node in reversed(given) if node.instance and not node.failure}
@@ -259,7 +278,11 @@ class RollCall:
         return _Node(endpoint, hello, pb.MemberListResponse.FromString(members))
 
     def _first(self, nodes: _Nodes) -> tuple[str, _Node]:
-        """The address and the node whose member list the roster follows. Raises the last error if there is none."""
+        """The address and the node whose member list the roster follows. Raises the last error if there is none.
+
+        That is the first node of this cluster that has returned a list, unless a node at one of the user's endpoints
+        lists the same members and knows more of their names.
+        """
         failure: Exception = ValueError("no endpoint is given")
         for address, node in nodes.items():
             if isinstance(node, errors.KvorumError):

@@ -62,7 +62,7 @@ class Seen:
 
     @property
     def waits(self) -> bool:
-        """Whether the member waits for its admission or for its cluster's data."""
+        """Whether the member is still starting: it waits to be admitted to the cluster, or for the cluster's data."""
         return bool(self.metrics.get("kvorum_member_waiting"))
 
 
@@ -96,7 +96,7 @@ class Survey:
 
     @property
     def conflicts(self) -> list[str]:
-        """All evidence that the nodes do not form one cluster."""
+        """A description of each sign that the nodes do not form one cluster. Empty if there is none."""
         disagreements = [f"{one.name} {one.disagreement}" for one in self.members if one.disagreement]
         return [*self.splits, *self.outsiders, *disagreements]
 
@@ -107,7 +107,10 @@ class Survey:
 
     @property
     def all_wait(self) -> bool:
-        """Whether only waiting members have responded. They do not know which other members have started."""
+        """Whether some members have responded, and all of them still wait for their admission or the cluster's data.
+
+        Such members do not know which other members have started.
+        """
         return bool(self.answering) and all(one.waits for one, _ in self.answering)
 
     @property
@@ -156,7 +159,10 @@ class Surveyor:
         return Survey(roster.cluster_id, members, roster.outsiders, committed, splits)
 
     def _first_status(self, seen: Seen) -> pb.StatusResponse:
-        """The member's status before the survey proper, for comparison. Empty if the member does not respond."""
+        """Request the member's status a first time, for its commit index, revision and leader before any read.
+
+        If the member does not respond, sets `seen.error` and returns an empty status.
+        """
         if seen.endpoint and not seen.error:
             try:
                 return pb.StatusResponse.FromString(self._ask(seen.endpoint, Method.STATUS, b""))
@@ -165,7 +171,11 @@ class Surveyor:
         return pb.StatusResponse()
 
     def _rival_leaders(self, before: Mapping[Seen, pb.StatusResponse]) -> list[str]:
-        """A list with a sentence if members have served their reads under different leaders, or else empty."""
+        """Detect members that serve linearizable reads under different leaders, which one cluster cannot do.
+
+        `before` has each member's first status. The members are asked again, to rule out an election in between.
+        Returns a list with one problem description, or an empty list.
+        """
         followers = {status.leader: one for one, status in before.items() if status.leader and one.read_seconds}
         if len(followers) < 2:
             return []
@@ -207,7 +217,10 @@ class Surveyor:
             seen.callers_error = error
 
     def _status(self, seen: Seen) -> pb.StatusResponse:
-        """The status, without the prefixes if this user may not see them."""
+        """Request the member's status, with its metrics and its busiest key prefixes.
+
+        If this user may not see the prefixes, requests it again without them.
+        """
         request = pb.StatusRequest(metrics=True, changes=self._changes)
         try:
             response = self._ask(seen.endpoint, Method.STATUS, request.SerializeToString())
@@ -230,9 +243,13 @@ class Surveyor:
 
 
 def _missed_revisions(before: Mapping[Seen, pb.StatusResponse]) -> list[str]:
-    """A list with a sentence if a linearizable read lacks a revision that a member had before it, or else empty.
+    """Detect a linearizable read that returned an older revision than a member had reported before it.
 
-    Waiting members do not count: one may hold a backup that it is about to discard, also between its two statuses.
+    That cannot happen within one cluster. `before` has each member's first status. Returns a list with one problem
+    description, or an empty list.
+
+    The revision of a member that waits for its admission or its data is ignored. Such a member may hold a backup that
+    it is about to discard, or has discarded since its first status.
     """
     held = [
         (min(status.header.revision, one.status.header.revision), one.endpoint)

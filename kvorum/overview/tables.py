@@ -42,7 +42,7 @@ class View(NamedTuple):
     users: Table
     addresses: Table
     notes: Sequence[str]
-    """Sentences that say why callers or their times are missing."""
+    """Messages that say why the tables of the busiest users and addresses are empty or incomplete."""
 
 
 MEMBERS = ("MEMBER", "ROLE", "LAG", "READ ms", "FSYNC ms", "APPLY ms", "DATA", "QUOTA", "DISK FREE")
@@ -187,7 +187,7 @@ def _combined_row(now: Survey, change: Change) -> list[str]:
 
 
 def _duration(seconds: float) -> str:
-    """Format a duration in the largest unit of which it has two: 90 s, 5 min, 47 h, 12 d."""
+    """Format a duration in the largest unit that gives a number of at least 2: 90 s, 5 min, 47 h, 12 d."""
     unit, name = next((one for one in ((86400, "d"), (3600, "h"), (60, "min")) if seconds >= 2 * one[0]), (1, "s"))
     return f"{max(seconds, 0) // unit:.0f} {name}"
 

@@ -12,12 +12,15 @@ _DAY = 86400
 LAG_ENTRIES = 5000
 """How many log entries a member may be behind. Beyond that, it may need a snapshot (--snapshot-catchup-entries)."""
 LAG_SECONDS = 10
-"""How old a write may be that a member still lacks. A switch to a standby would lose all writes since."""
+"""The age of the oldest write that a member lacks, above which the member is reported as behind.
+
+A switch to a standby that is this far behind would lose the writes of that period.
+"""
 HANG_SECONDS = 15
 """How long an event loop may stand still before its process counts as hung.
 
-Every process runs its event loop at least once per heartbeat interval. Prometheus sees that a loop has not run between
-two scrapes, so this is also the interval of ops/prometheus/prometheus.yml.
+Every process runs its event loop at least once per heartbeat interval. The alert fires if a loop has not run between
+two scrapes, so this is also the scrape interval in ops/prometheus/prometheus.yml.
 """
 
 DISK_QUANTILE = 0.99
@@ -43,19 +46,25 @@ RESTARTS = 3
 QUOTA_SHARE = 0.8
 QUOTA_URGENT_SHARE = 0.95
 DISK_SPARE_BYTES = 512 << 20
-"""The margin below which a disk is reported.
+"""The spare space below which a disk is reported as nearly full.
 
-It is the free space that is left until the member refuses writes or lacks the space for a peer's snapshot.
+Spare space is what can still be used before the member refuses writes or lacks the space for a peer's snapshot.
 """
 DISK_EARLY_SHARE = 0.1
-"""The free share of a disk below which the alert gives early notice, although the member lacks nothing yet."""
+"""The free share of a disk below which an early alert fires, although the member has enough space so far."""
 DISK_EARLY_BYTES = 20 * 10**9
-"""The free space from which a disk gets no early notice, even if it is below DISK_EARLY_SHARE."""
+"""The free space above which a disk gets no early alert, even if its free share is below DISK_EARLY_SHARE."""
 
 CERTIFICATE_SECONDS = 30 * _DAY
-"""The remaining validity below which a certificate is due, if it is also below CERTIFICATE_SHARE."""
+"""The remaining validity below which a certificate is reported as expiring.
+
+The remaining share of its lifetime must also be below CERTIFICATE_SHARE.
+"""
 CERTIFICATE_SHARE = 0.2
-"""The remaining share of its lifetime below which a certificate is due, if it is also below CERTIFICATE_SECONDS."""
+"""The remaining share of its lifetime below which a certificate is reported as expiring.
+
+Its remaining validity must also be below CERTIFICATE_SECONDS.
+"""
 CERTIFICATE_URGENT_SECONDS = _DAY
 
 CLOCK_SECONDS = 1

@@ -1,7 +1,8 @@
-"""To which release a cluster can go back, from what its members report (cluster/apply/store_format.py). Pure.
+"""Finds the oldest release to which a cluster can be downgraded, from what its members report. Pure.
 
-An old format promises nothing by itself, because the next write can change it. It stays only while a member holds it:
-one that runs an earlier release or has --compatible-with, and has published that to the cluster.
+Members report the oldest release that can read their data (cluster/apply/store_format.py). That promises nothing by
+itself, because the next write can move the data to a newer format. The old format stays only while a member *holds* it:
+the member runs an earlier release or has --compatible-with, and has published that to the cluster.
 """
 
 from __future__ import annotations
@@ -48,13 +49,16 @@ def is_requested(survey: Survey) -> bool:
 
 
 def missed_release(one: Seen) -> str:
-    """The member's --compatible-with if its data is newer than that, and otherwise ""."""
+    """The release in the member's --compatible-with, if that release can no longer read its data. Otherwise ""."""
     wanted = _reported(one, "kvorum_compatible_with", "release")
     return _text(wanted) if wanted < _reported(one, "kvorum_oldest_reader", "now") else ""
 
 
 def _held_at(one: Seen) -> Release:
-    """The release at whose format this member holds the cluster. Empty if it has not published that yet."""
+    """The release whose format this member makes the cluster keep: its --compatible-with, or else its own release.
+
+    Empty if the member has not published that to the cluster yet.
+    """
     if not one.metrics.get("kvorum_member_published"):
         return ()
     return _reported(one, "kvorum_compatible_with", "release") or _reported(one, "kvorum_version", "version")

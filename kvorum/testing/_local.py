@@ -93,11 +93,14 @@ class Member:
         self.etcd_endpoint = etcd_endpoint
 
     def stop(self) -> None:
-        """Stop the member, which keeps its data and ports. Returns when the others serve, if they are a majority."""
+        """Stop the member, which keeps its data and ports.
+
+        If the remaining members are a majority, waits until they serve requests.
+        """
         self._launcher.command(f"stop {self.name}")
 
     def start(self) -> None:
-        """Start the member again. Returns when it serves, if a majority runs."""
+        """Start the member again. If a majority is then running, waits until the member serves requests."""
         self._launcher.command(f"start {self.name}")
 
 

@@ -85,7 +85,10 @@ class _Text:
         return found
 
     def take_name(self, names: str) -> int | None:
-        """Remove a word that is one of `names`, or its first three or more letters. Returns the name's index."""
+        """Remove a word that is one of the space-separated `names`, or its first three or more letters.
+
+        Returns the index of that name, or None if the text has no such word.
+        """
         for place, name in enumerate(names.split()):
             if self.take(rf"\b({'|'.join(name[:length] for length in range(3, len(name) + 1))})\b\.?"):
                 return place
@@ -93,7 +96,12 @@ class _Text:
 
 
 def instant(words: str, now: float) -> float:
-    """The Unix time of a date, a time of day or both. Without a zone, they are local. Raises ValueError."""
+    """The Unix time that `words` names as a date, a time of day or both. Without a zone, they are local.
+
+    The fields are first cut out of the text, then checked for leftovers and contradictions, and then combined. Missing
+    parts of the date are taken from the Unix time `now`. Raises NoDate if the text has another form, and ValueError if
+    it is ambiguous or names no valid time.
+    """
     text = _Text(words)
     region = text.take(r"\b[a-z]+(/[a-z][a-z_-]*[a-z])+(?![\w+-])")
     numeric = _numeric_date(text)
@@ -163,6 +171,11 @@ def _numeric_date(text: _Text) -> tuple[int | None, int, int] | None:
 
 
 def _day(numeric: tuple[int | None, int, int] | None, word: str, weekday: int | None, today: date) -> date:
+    """The calendar day that the parsed fields name.
+
+    `numeric` is (year or None, month, day), if the text has a date. Otherwise the day is relative to `today`, by
+    `weekday` (0 is Monday) and by `word`, which is "today", "yesterday", "last" or "".
+    """
     if numeric is None:
         if weekday is None:
             return today - timedelta(days=1) if word == "yesterday" else today
@@ -171,7 +184,7 @@ def _day(numeric: tuple[int | None, int, int] | None, word: str, weekday: int | 
             days_ago = 7
         return today - timedelta(days=days_ago)
     year, month, day = numeric
-    if year is None:  # in the past, except that a date just ahead is not taken for last year's
+    if year is None:  # choose the latest year in which the date is at most one calendar month ahead
         months_ahead = month - today.month
         year = today.year
         if months_ahead > 1:

@@ -44,7 +44,10 @@ def bar(label: str) -> Iterator[Update]:
 
 
 class StatusLine:
-    """Displays a changing state. A terminal gets one line that is overwritten, a file a line every LINE_SECONDS."""
+    """Displays a changing status text.
+
+    On a terminal, each text overwrites the previous one. A file gets a new line at most every LINE_SECONDS.
+    """
 
     def __init__(self, file: TextIO) -> None:
         self._file = file
@@ -59,13 +62,13 @@ class StatusLine:
             self._next = monotonic() + (0.1 if self._terminal else LINE_SECONDS)
 
     def line(self, text: str, end: str = "\n") -> None:
-        """Replace the state with `text`, which stays if `end` is a newline."""
+        """Print `text` at once. On a terminal it overwrites the status, and stays visible if `end` is a newline."""
         print(f"\r\x1b[K{text}" if self._terminal else text, end=end, file=self._file, flush=True)
         self._shown = ""
         self._next = 0.0
 
     def end(self) -> None:
-        """End the state's line, so that other output starts on a new line."""
+        """Print a newline after the status on a terminal, so that other output starts on a new line."""
         if self._terminal and self._shown:
             print(file=self._file, flush=True)
             self._shown = ""

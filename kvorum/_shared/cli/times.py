@@ -62,14 +62,17 @@ def show(seconds: float) -> str:
 
 
 def describe(seconds: float, now: float | None = None) -> str:
-    """The instant with its offset and its age, such as `2026-12-26T13:05:00+01:00 (10m ago)`. parse() accepts it."""
+    """Format a Unix time with its zone offset and its age, such as `2026-12-26T13:05:00+01:00 (10m ago)`.
+
+    parse() accepts the result.
+    """
     age = (time.time() if now is None else now) - seconds
     distance = f"{durations.show(age)} ago" if age >= 0 else f"{durations.show(-age)} from now"
     return f"{_local(seconds, 'milliseconds' if seconds % 1 else 'seconds')} ({distance})"
 
 
 def announce(flag: str, seconds: float) -> None:
-    """Tell the user, on stderr, which instant the value of `flag` was taken for."""
+    """Print to stderr how the value of the option `flag` was understood: as the Unix time `seconds`."""
     print(f"{flag} is {describe(seconds)}", file=sys.stderr, flush=True)
 
 

@@ -20,7 +20,7 @@ from kvorum._shared.values.matching import changed_bytes, changed_lines, common_
 
 ROWS = 1000
 LINE_BYTES = 160
-"""The longest line that is shown whole for a change in it."""
+"""The length up to which a changed line is shown whole. Of a longer line, only excerpts are shown."""
 CHANGE_BYTES = 2000
 """The most bytes of a value that one row shows."""
 CONTEXT_LINES = 2
@@ -44,8 +44,8 @@ class Row(NamedTuple):
 def difference(old: bytes | None, new: bytes | None, *, limit: int = ROWS, hex: bool = False) -> list[Row]:
     """The rows that show how `old` and `new` differ. None stands for a key that does not exist.
 
-    With `hex`, every byte is an escape. No change begins after `limit` rows, and none shows more than `limit` lines of
-    a side.
+    With `hex`, every byte is shown as a hexadecimal escape. Once there are `limit` rows, further changes are left out.
+    One change shows at most `limit` removed and `limit` added lines.
     """
     if old == new:
         return [Row("note", "The value is the same.")]
@@ -89,6 +89,10 @@ def _has_long_line(lines: list[bytes]) -> bool:
 
 
 def _line_hunks(old: list[bytes], new: list[bytes], limit: int) -> Iterator[list[Row]]:
+    """Compare by lines, and yield the rows of each change, with some unchanged lines around it.
+
+    A change that replaces a long line is compared by bytes instead.
+    """
     shown = 0  # the lines of `old` before this one are shown or skipped
     for change, following in pairwise(chain(changed_lines(old, new), [None])):
         assert change is not None
@@ -125,7 +129,10 @@ def _replacement(removed: list[bytes], added: list[bytes], limit: int) -> list[R
 def _excerpts(
     old: bytes | None, new: bytes | None, spell: Callable[[bytes], str], place: str = ""
 ) -> Iterator[list[Row]]:
-    """Compare by bytes, and yield the rows of each change. `spell` turns bytes into text."""
+    """Compare by bytes, and yield the rows of each change.
+
+    `spell` turns bytes into text. `place`, such as " from line 7", is appended to the note that gives the byte offset.
+    """
     if old is None or new is None or max(len(old), len(new)) <= LINE_BYTES:
         parts = iter([(slice(0, len(old or b"")), slice(0, len(new or b"")))])
     else:
@@ -152,9 +159,9 @@ def _excerpt(kind: _Kind, value: bytes, part: slice, spell: Callable[[bytes], st
 
 
 def _code_points(rows: list[Row]) -> list[Row]:
-    """A note with the code points of the first characters that differ, unless both are ASCII.
+    """A note row with the code points of the first characters in which the removed and the added row differ.
 
-    A Cyrillic letter can look like a Latin one.
+    It exposes characters that look alike, such as a Cyrillic and a Latin letter. The list is empty if both are ASCII.
     """
     old, new = (next((row.text for row in rows if row.kind == kind), "") for kind in ("removed", "added"))
     index = common_length(old, new)

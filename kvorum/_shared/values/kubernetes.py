@@ -60,7 +60,10 @@ def tree(value: bytes) -> str | None:
 
 
 def _text_at(raw: bytes, *path: int) -> str:
-    """The string at these field numbers, or "". Kubernetes writes fields in the order of their numbers."""
+    """The string in the protobuf message `raw` at `path`, which has a field number for each level. "" if there is none.
+
+    Kubernetes writes fields in the order of their numbers, so field N is looked for only among the first N.
+    """
     try:
         for number in path:
             field = next((one for one in islice(_fields(raw), number) if one.number == number), None)
@@ -75,6 +78,7 @@ def _text_at(raw: bytes, *path: int) -> str:
 
 
 def _lines(fields: list[_Field], depth: int) -> Iterator[str]:
+    """Yield the indented lines for `fields`. Bytes are shown as a nested message, as quoted text or in hexadecimal."""
     indent = "  " * depth
     for number, content, _ in fields:
         if isinstance(content, int):
@@ -112,7 +116,10 @@ def _hex_lines(raw: bytes) -> Iterator[str]:
 
 
 def _message(raw: bytes) -> list[_Field]:
-    """The fields of a protobuf message, or none if `raw` is not a whole message. Reads at most LINES_MAX + 1."""
+    """The fields of a protobuf message, or an empty list if `raw` is not a whole message.
+
+    Stops after LINES_MAX + 1 fields.
+    """
     try:
         fields = list(islice(_fields(raw), LINES_MAX + 1))
     except ValueError:

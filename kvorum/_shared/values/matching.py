@@ -49,6 +49,10 @@ def common_length(old: Sequence[object], new: Sequence[object]) -> int:
 
 
 def _changes(old: _Side, new: _Side, find_anchor: Callable[[_Side, _Side], tuple[int, int] | None]) -> Iterator[Change]:
+    """Yield the differences in order, by the search that the module's docstring describes.
+
+    `find_anchor` returns the position of an anchor in each side, or None.
+    """
     budget = PASSES * (len(old) + len(new))
     pending = [(0, old, 0, new)]
     while pending:

@@ -34,7 +34,7 @@ _CLASS = re.compile(r"\[:\w+:\]|\[=[^\]]=\]|\[\.[^\]]\.\]")
 _MEMBER = re.compile(rf"{_CLASS.pattern}|\\.|[^\]]")
 _ESCAPE_OR_SET = re.compile(rf"\\.|\[\^?\]?(?:{_MEMBER.pattern})*+\]")
 _RESERVED = {char: re.escape(char) for char in "[&|~"}
-"""The escapes for characters of which Python warns in a regular expression's set."""
+"""The escaped form of each character that can cause a FutureWarning inside a regular expression's `[...]`."""
 
 
 class Excerpt(NamedTuple):

@@ -25,7 +25,10 @@ class Shown(NamedTuple):
 
 
 class Structure(NamedTuple):
-    """A value in a known format, with one field a line. Different values can have the same structure."""
+    """A value in a known format, such as JSON, formatted with one field per line. `kind` names the format.
+
+    Values that differ only in layout have the same `text`.
+    """
 
     kind: str
     text: str
