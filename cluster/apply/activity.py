@@ -150,11 +150,16 @@ class Activity:
         return user if user is None or self._logins.on else ""
 
     def _address(self, client: Client, connection: int) -> str:
+        """The address to report for a call: that of a native client, or of the gateway's client on `connection`.
+
+        It is "unix" for another local process, and UNKNOWN if the address is no longer known.
+        """
         if client.address != "":
             return client.address or UNKNOWN
         return (self._origins.last_address(client.identity, connection) or UNKNOWN) if connection else "unix"
 
     def _origin(self, client: Client, id: int) -> Origin:
+        # A gateway's calls arrive on a local socket, and the upper half of their ID is the client's connection.
         connection = id >> 32 if client.address == "" else 0
         return Origin(self._address(client, connection), via_gateway(id) if connection else "native")
 

@@ -326,6 +326,7 @@ class Applyd:
         calls = self._calls
         is_whole = len(frame) > self._batch_bytes_max or not is_long(frame) or calls.origins.is_local(identity)
         frames = [frame] if is_whole else slices(frame)
+        # A short frame is queued too if earlier ones of its connection wait, to keep their order.
         if len(frames) == 1 and identity not in self._intake.inputs:
             self._reception.accept_frame(client)
         else:
@@ -392,7 +393,7 @@ class Applyd:
                 self.feed.on_upcoming(item.entries)
             case Attached():
                 self._attached(item.session)
-            case Fenced(epoch):
+            case Fenced(epoch):  # raft knows no session of this process: exit if replaced, else attach again
                 if epoch > self.raft.epoch:
                     raise Superseded(f"apply process {self.raft.epoch} was replaced by {epoch}")
                 if session:
@@ -458,6 +459,7 @@ class Applyd:
         waiting = self._backlog + committed
         entries = [entry for message in waiting if message.session == raft.session for entry in message.entries]
         self._apply_until = self._clock() + APPLY_SECONDS
+        # A quarter of the entries, rounded up, is applied however long that takes.
         self._apply_through = applied_before + (len(entries) + 3) // 4
         commit = self._apply_batch(entries, len(committed))
         changes = commit.changes
@@ -558,6 +560,8 @@ class Applyd:
         results = outcome.results
         queue = self._reception.queue
         load = self.raft.proposals.load_of(number)
+        # If the store ended the entry early, `outcome.rest` has the records that it did not reach. Those of the RANGED
+        # lane (writes that touch a key range) return to the write queue. Any others are proposed again at once.
         rest = b"" if load.lane == RANGED else outcome.rest
         callers = self.raft.proposals.complete(number, self.raft.ticks, rest, len(results))
         returned: list[Write] = []
@@ -684,7 +688,7 @@ class Applyd:
         refuses = self._readiness.refuses
         read_limit = raft.ticks if refuses else limit
         for read in self._reads.pending.expire(read_limit):
-            self.metrics.slow_read_indexes.add(not refuses)
+            self.metrics.slow_read_indexes.add(not refuses)  # count only the reads that have timed out
             if isinstance(read.caller, Confirmation):
                 self._lessor.unconfirmed(read.caller)
             else:

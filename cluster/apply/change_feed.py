@@ -79,11 +79,13 @@ class ChangeFeedCalls:
         now = self._clock()
         if request.HasField("position"):
             response = feed.after(request.position, request.max_bytes)
-            fetched = request.position.revision
+            fetched = request.position.revision  # the client has confirmed only the position that it sent
         else:
             response = feed.current()
             fetched = self._keyspace.revision
         response.snapshot_id = self._node.snapshot_id
+        # `complete_ms` is the time before which every acknowledged write has been delivered. This read is linearizable,
+        # so that is the call's arrival, by the cluster's clock, unless more changes follow.
         arrived_ms = self._raft.now_ms() - int((now - caller.arrived) * 1000)
         response.complete_ms = min(response.position.time_ms, arrived_ms) if response.more else arrived_ms
         client = caller.identity, self._origins.connection(caller.identity, caller.id)
@@ -120,6 +122,7 @@ class ChangeFeedCalls:
         """Stop the sweep before the events that recent clients have not fetched, for at most HOLD_SECONDS."""
         keyspace = self._keyspace
         compactions = self._compactions
+        # Note when each compaction was first seen. After HOLD_SECONDS it is overdue, and no client delays its sweep.
         if keyspace.compacted > (compactions[-1][1] if compactions else self._overdue):
             compactions.append((now, keyspace.compacted))
         while compactions and now - compactions[0][0] >= HOLD_SECONDS:
@@ -148,7 +151,7 @@ class ChangeFeedCalls:
         response = pb.RevisionTimeResponse(now_ms=self._raft.now_ms())
         if time_ms:
             bounds = times.revision_at(time_ms, newest, response.now_ms)
-            if bounds.first == bounds.last:
+            if bounds.first == bounds.last:  # otherwise the recorded times allow only a range of revisions
                 response.revision = bounds.first
                 response.overruled = bounds.overruled
             else:

@@ -77,6 +77,7 @@ def corrupt_state(reports: Mapping[int, pb.HashCheck], voters: int, learners: Co
         return [0]
     others = {member: report for member, report in reports.items() if member not in wrong}
     for part in ("keys_hash", "leases_hash", "lease_index_hash", "sessions_hash"):
+        # A checksum of 0 was not reported, and is not compared.
         given = {member: getattr(report, part) for member, report in others.items() if getattr(report, part)}
         wrong.update(_outvoted(given, voters, learners))
     return sorted(wrong)
@@ -129,6 +130,7 @@ class CorruptionCheck:
         return self._steps is not None
 
     def tick(self, *, recovering: bool) -> None:
+        """Propose a check if one is due: the periodic one on the leader, or the initial one after `recovering`."""
         raft = self._raft
         now = self._clock()
         self._note_sweeps()
@@ -145,7 +147,8 @@ class CorruptionCheck:
             raft.propose(Method.HASH_CHECK, pb.HashCheck())
 
     def on_commit(self, commit: Commit, *, recovering: bool) -> None:
-        """Process the commit's HashCheck records, which are all in its last entry.
+        """Process the commit's HashCheck records, which are all in its last entry. They are ignored while `recovering`,
+        when the log is replayed after a restart.
 
         A record without a hash ends the previous check, and makes this member begin to hash. One with a hash is a
         member's report, and the reports are compared once all members have sent theirs.
@@ -159,6 +162,7 @@ class CorruptionCheck:
                 self._entry = self._keyspace.applied[0]
                 self._steps = self._hash_and_report(revision, self._entry)
                 self.turn()
+            # A report for the current check. Older releases do not name the entry, so theirs has 0.
             elif check.hash_revision == self._revision and check.entry in (0, self._entry):
                 self._reports[member] = check
                 if len(self._reports) == len(members(self._keyspace.membership.configuration)):
@@ -179,6 +183,7 @@ class CorruptionCheck:
         """Hash the store as it is at the first step, and propose the result."""
         state_steps = self._keyspace.state_hashes()
         features = self._raft.features
+        # Use the order-independent kind of HashKV only if every member is known to support it.
         summed = features.level() >= SUM_LEVEL and features.all_published()
         request = pb.HashKVRequest(revision=revision, ordered=not summed)
         result = self._keyspace.read(Method.HASH_KV, request.SerializeToString())
@@ -223,7 +228,7 @@ class CorruptionCheck:
         hashes = {
             member: Hash(report.compact_revision, report.hash)
             for member, report in reports.items()
-            if report.entry or all_versions
+            if report.entry or all_versions  # a report without `entry` comes from an older release
         }
         configuration = self._keyspace.membership.configuration
         voters = len(configuration.voters)

@@ -45,11 +45,13 @@ class DamagedHistory:
             self._health.found(damage)
             if isinstance(request, RevisionRequest):
                 self._failed_revision = request
+                # The last part, without changes, and with a compaction revision just above the requested one.
                 self._held[RevisionPart] = RevisionPart(*request, 0, request.revision + 1, [])
             elif request.bytes_max > 1:  # the damage may be in a later revision than the first
                 self.handle(request._replace(bytes_max=1, selection=b""), term)
             else:
                 session, id, first = request[:3]
+                # No revision is covered, and the compaction revision is just above `first`.
                 self._held[History] = History(session, id, first, first - 1, first + 1, [])
 
     def tick(self, *, replacing: bool) -> None:

@@ -65,7 +65,11 @@ class ApplyLink:
         self.wake_on = own.wake_on
 
     def wait(self, *, idle: bool, retry: bool) -> None:
-        """Wait until a message arrives or the next tick is due, and with `retry` at most RETRY_MS."""
+        """Wait until a message arrives or the next tick is due, and with `retry` at most RETRY_MS.
+
+        Unless the process is `idle`, only poll the sockets. In either case, first let the watch process catch up if
+        much is queued for it.
+        """
         if self._watch_reads and self._sent_to_watch:
             self._flush_to_watch()
         self._sockets.wait(idle=idle and not self._from_watch, ms_max=RETRY_MS if retry else 1 << 30)
@@ -84,7 +88,7 @@ class ApplyLink:
             self._from_watch += arrived
             before = queued
             queued = poller.queued_bytes(self._watch, self._watch_identity)
-            self._watch_reads = queued < before or bool(arrived)
+            self._watch_reads = queued < before or bool(arrived)  # without any progress, stop waiting for that process
 
     def receive(self) -> Iterator[Tick | ClientFrame | Message]:
         """Yield the messages from raft, those from watch, the clients' frames, and last a Tick if one is due."""
@@ -108,6 +112,7 @@ class ApplyLink:
             yield client
         if size:
             self._metrics.received_bytes.add(size)
+        # A Status from raft serves as the tick. This process's own timer takes over if raft is silent.
         if self._ticker.follow() if raft_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for calls", self._refusals)
             self._passer.tick()
@@ -122,7 +127,7 @@ class ApplyLink:
         Returns True if that has dealt with the batch, and False if this process must still respond to it.
         """
         if passing.asks_for_watches(batch) and self.address(identity):
-            if not self._passer.is_ready():
+            if not self._passer.is_ready():  # the watch process cannot take the connection now, so refuse the Hello
                 self._meter.received(identity, batch, _now())
                 if self.send(identity, passing.refusal(batch)) is False:
                     self.disconnect(identity)  # it does not read its responses

@@ -143,6 +143,7 @@ def _options(
             nonce=new_nonce(),
             next_epoch=partial(next_epoch, config.data_dir),
             election_ticks=config.election_ms // config.heartbeat_ms,
+            # 5 s plus two election timeouts
             timeout_ticks=(5000 + 2 * config.election_ms) // config.heartbeat_ms,
             high_water=open_high_water(config.wal_dir),
             clock=time.monotonic,
@@ -177,6 +178,7 @@ def _options(
         SnapshotOptions(exporter.start, FetcherProcess(config, transfers), transfers, health),
         MemberOptions(
             limits=Limits(config.max_txn_ops, config.max_request_bytes),
+            # 1.5 election timeouts, rounded up
             lease_seconds_min=-(-3 * config.election_ms // 2000),
             tick_seconds=config.heartbeat_ms / 1000,
             strict_reconfig=config.strict_reconfig_check,
@@ -198,7 +200,8 @@ def _serve(
     repair: StoreRepair,
     reserve: ReserveFile,
 ) -> int:
-    """Run the loop on the open store. Returns the exit code. Raises Stranded, UnusableDataDir or OSError."""
+    """Run the loop on the open store until the process stops, or until a snapshot or a replay of the log must replace
+    the store. Returns the exit code. Raises Stranded, UnusableDataDir or OSError."""
     try:
         link = ApplyLink(config, metrics)
     except OSError as error:
@@ -235,14 +238,14 @@ def _serve(
             metrics.last_turn.set_to_current_time()
             if exporter.children:
                 exporter.reap()
-            if applyd.raft.ticks != tick:
+            if applyd.raft.ticks != tick:  # once per tick
                 tick = applyd.raft.ticks
                 heap.turn()
                 format_log.observe(keyspace.state.format)
                 applyd.activity.tick(link.tracker)
                 if repair.may_compact:
                     engine.fit_compactions(applyd.space.quota.disk_free_bytes)
-            if applyd.raft.ticks >= check_at:
+            if applyd.raft.ticks >= check_at:  # every CHECK_MS
                 check_at = applyd.raft.ticks + 1 + CHECK_MS // config.heartbeat_ms
                 if engine.check():
                     failed_compactions.warn("the disk has no space for a compaction of the store's files")

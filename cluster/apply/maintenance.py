@@ -116,6 +116,7 @@ class Maintenance:
         problems = [errors.NoLeader.text] if not raft.leader else []
         problems += [*map(alarm_text, keyspace.alarms.listed()), *self._reclaimer.status(), *self._catch_up.status()]
         availability = self.readiness.availability
+        # Not being ready is listed as an error only if the member has sent its clients away, or still waits to join.
         if self.readiness.problem and (availability.has_left or availability.waits):
             problems.append(self.readiness.refusal)
         reply = pb.StatusResponse(
@@ -200,12 +201,12 @@ class Maintenance:
 
     def tick(self) -> None:
         self._moves = [move for move in self._moves if not self._finish_move(*move)]
-        if self._members is not self._keyspace.members:
+        if self._members is not self._keyspace.members:  # the store replaces this list whenever it changes
             self._members = self._keyspace.members
             self._members_changed()
         if not self.is_published:
             self._publish()
-        if self._raft.session not in (0, self._informed_session):
+        if self._raft.session not in (0, self._informed_session):  # a new session with raft, or changed members
             self._send_priorities()
 
     def _members_changed(self) -> None:
@@ -217,6 +218,7 @@ class Maintenance:
             log.info(f"the cluster's version is {self.cluster_version} now, the lowest of its members; it was {before}")
 
     def _send_priorities(self) -> None:
+        """Send raft each member's published priority for becoming the leader. This member's own is its current one."""
         raft = self._raft
         priorities = {published.member.ID: published.leader_priority for published in self._members}
         priorities[raft.member_id] = self._node.publication.leader_priority

@@ -100,6 +100,7 @@ class MembershipChanges:
         self._begin(caller, payload, self._raft.ticks)
 
     def _begin(self, caller: Caller, payload: bytes, arrived: int) -> None:
+        """Plan a change and send it to raft, or queue it if another is in flight. `arrived` is the request's tick."""
         if self._in_flight is not None:
             self._waiting.append((caller, payload, arrived))
             return
@@ -109,9 +110,11 @@ class MembershipChanges:
         started = {each.member.ID for each in published if each.member.name}
         plan = self._plan(before, started, parse(caller.method, payload))
         self._number += 1
+        # By these three fields, `on_commit` recognizes the entry of this change.
         plan.roster.proposer = raft.member_id
         plan.roster.incarnation = raft.epoch
         plan.roster.number = raft.nonce + self._number
+        # Keep the record of the members that --force-new-cluster removed.
         plan.roster.forced.extend(before.roster.forced)
         request = ChangeRequest(before.index, plan.kind, plan.member.ID, plan.roster.SerializeToString())
         self._in_flight = _InFlight(caller, payload, arrived, self._number, plan.member, request.pack())
@@ -236,11 +239,14 @@ def add(
 ) -> Plan:
     """Plan the addition of a member with a new random ID. `started` has the IDs of the members that have started.
 
-    Raises NotEnoughStarted, PeerURLExists, TooManyLearners or TooManyMembers.
+    With `strict`, adding a voter raises NotEnoughStarted unless the started voters would still be a majority. It can
+    also raise PeerURLExists, TooManyLearners or TooManyMembers.
     """
     voters = [member.ID for member in before.roster.members if not member.isLearner]
     if strict and not request.isLearner:
         count = len(started.intersection(voters))
+        # The new voter has not started, so the others must be a majority. A single member is exempt, or it could never
+        # add a second voter.
         if count < _majority(len(voters) + 1) and not (count == len(voters) == 1):
             raise errors.NotEnoughStarted
     _check_unused(before, 0, request.peerURLs)
@@ -261,7 +267,11 @@ def add(
 
 
 def remove(before: Membership, request: pb.MemberRemoveRequest, started: set[int], *, strict: bool) -> Plan:
-    """Plan the removal of a member. Raises MemberNotFound or NotEnoughStarted."""
+    """Plan the removal of a member. `started` has the IDs of the members that have started.
+
+    Raises MemberNotFound, or NotEnoughStarted if no voter would remain. With `strict`, removing a voter also raises
+    NotEnoughStarted unless a majority of the remaining voters has started.
+    """
     member = _find(before, request.ID)
     others = [other for other in before.roster.members if other.ID != member.ID]
     voters = [other.ID for other in others if not other.isLearner]
@@ -281,11 +291,16 @@ def update(before: Membership, request: pb.MemberUpdateRequest) -> Plan:
 
 
 def promote(before: Membership, request: pb.MemberPromoteRequest, started: set[int], *, strict: bool) -> Plan:
-    """Plan the promotion of a learner to a voter. Raises MemberNotFound, MemberNotLearner or NotEnoughStarted."""
+    """Plan the promotion of a learner to a voter. `started` has the IDs of the members that have started.
+
+    Raises MemberNotFound or MemberNotLearner. With `strict`, it raises NotEnoughStarted unless a majority of the voters
+    after the promotion has started.
+    """
     member = _find(before, request.ID)
     if not member.isLearner:
         raise errors.MemberNotLearner
     voters = [other.ID for other in before.roster.members if not other.isLearner]
+    # The learner itself counts as started.
     if strict and len(started.intersection(voters)) + 1 < _majority(len(voters) + 1):
         raise errors.NotEnoughStarted
     changed = pb.Member(ID=member.ID, peerURLs=member.peerURLs)

@@ -114,15 +114,17 @@ class Readiness:
         availability = self.availability
         if availability.is_out_of_touch and raft.ticks - self._current_at >= out_of_touch_ticks(raft.election_ticks):
             reads.wants_index = True
+        # The member has caught up once it has applied a read index that it requested within the last election timeout.
         if reads.wants_index and reads.applied_request_at >= raft.ticks - raft.election_ticks:
             reads.wants_index = False
             self._current_at = raft.ticks
         trouble, problem = self._trouble()
         if self._waits:
             trouble, reason = self._waiting_trouble()
-            if not problem or problem in _STEPS_OF_A_START:
+            if not problem or problem in _STEPS_OF_A_START:  # a real fault, such as a full disk, takes precedence
                 problem = reason
         self._set_trouble(trouble)
+        # The member refuses calls after GRACE_TICKS in which it could not apply them while the others could.
         can_apply = not (reads.wants_index or raft.status.full or self._health.stalled)
         if can_apply or not (availability.redirects and availability.others_serve):
             self._served_at = raft.ticks
@@ -178,6 +180,10 @@ class Readiness:
         return NO_TROUBLE, "" if self._is_published() else UNPUBLISHED
 
     def _report(self, problem: str, *, turns_away: bool) -> None:
+        """Record a change of `problem` or `turns_away`, and log it.
+
+        The normal steps of a start cause no warning, unless the member turns clients away.
+        """
         if problem == self.problem and turns_away == self.turns_away:
             return
         self.turns_away = turns_away

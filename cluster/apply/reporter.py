@@ -134,7 +134,7 @@ class Reporter:
         keyspace = self._keyspace
         self._report_keys()
         finished = keyspace.swept != self._swept
-        if not (finished or keyspace.sweeping):
+        if not (finished or keyspace.sweeping):  # the step did other work, such as cleaning up after a large deletion
             return
         metrics.compaction_step_ms.observe(1000 * (ended - began))
         metrics.compacted_changes.add(keyspace.swept_changes - self._swept_changes)

@@ -102,7 +102,7 @@ class WatchFeed:
         A message of a session that has ended is answered with WatchLost.
         """
         if isinstance(message, WatchAttach):
-            if message.epoch >= self._epoch:
+            if message.epoch >= self._epoch:  # ignore a watch process that has been replaced
                 self._attach(message, term)
         elif not self._open or message.session != self._session:
             if not isinstance(message, WatchDetach):
@@ -115,7 +115,7 @@ class WatchFeed:
         elif isinstance(message, RevisionRequest):
             self._send(self._part(message))
         elif isinstance(message, WatchAck):
-            if message.needed:
+            if message.needed:  # the oldest revision that the sweep must leave for the watchers
                 self._keyspace.sweep_limits[_READER] = message.needed
                 self._silent_ticks = 0
             while self._unacknowledged and self._unacknowledged[0][0] <= message.sequence:
@@ -124,6 +124,7 @@ class WatchFeed:
             self._send(self._history(message))
 
     def _attach(self, message: WatchAttach, term: int) -> None:
+        """Begin a new session at the current revision or, during the recovery, keep the request for `recovered`."""
         self._epoch = message.epoch
         if self._recovering:
             self._deferred = message
@@ -137,6 +138,7 @@ class WatchFeed:
         self._unacknowledged.clear()
         self._unacknowledged_bytes = 0
         keyspace = self._keyspace
+        # Keep the sweep from the new session's changes. A limit that an earlier session has left stays.
         keyspace.sweep_limits.setdefault(_READER, keyspace.revision + 1)
         self._guarded = keyspace.auth.on
         state = (keyspace.revision, keyspace.compacted, term)
@@ -195,7 +197,7 @@ class WatchFeed:
             self._send_rules()
 
     def _send_rules(self) -> None:
-        """Send the users, roles and permissions."""
+        """Send the users, roles and permissions, if there is a session and auth is on or has just been disabled."""
         auth_enabled = self._keyspace.auth.on
         if self._open and (auth_enabled or self._guarded):
             self._guarded = auth_enabled
@@ -257,13 +259,14 @@ class WatchFeed:
         first = request.first
         head = keyspace.revision
         changes: list[Change] = []
-        covered = min(first - 1, head)
+        covered = min(first - 1, head)  # the last revision that has been read completely
         size = 0
         rows = 0
         bytes_max = min(READ_BYTES, request.bytes_max)
         selected = self._selected.pop((request.selection, first), None)
         while covered < head and size + ROW_BYTES * rows < request.bytes_max:
             if request.selection and covered >= keyspace.compacted:
+                # Begin a new read, unless the kept one continues exactly here and has revisions left.
                 if selected is None or selected.covered != covered or selected.last == covered:
                     selection = unpack(request.selection)
                     selected = SelectedHistory(keyspace.engine, keyspace.tombstones, selection, covered + 1, head)

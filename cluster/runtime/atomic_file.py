@@ -6,10 +6,11 @@ import os
 
 
 def replace(path: str, content: bytes, *, mode: int = 0o666, sync: bool = False, temporary: str = "") -> None:
-    """Write `temporary`, by default PATH.new, and rename it to `path`. Raises OSError.
+    """Write `content` to the file `temporary`, by default PATH.new, and rename it to `path`. Raises OSError.
 
-    With `sync`, a power failure also leaves the old or the new content. Only a sync of the directory, which is up to
-    the caller, ensures the new one.
+    A reader sees the old or the new content. Without `sync`, a power failure can leave the file empty or incomplete.
+    With `sync`, it leaves the old or the new content. Only a sync of the directory, which is up to the caller,
+    ensures the new one.
     """
     temporary = temporary or f"{path}.new"
     write(temporary, content, mode=mode, sync=sync)
@@ -17,7 +18,10 @@ def replace(path: str, content: bytes, *, mode: int = 0o666, sync: bool = False,
 
 
 def write(path: str, content: bytes, *, mode: int, sync: bool) -> None:
-    """Write `content` to `path`, as the first half of `replace`. The caller renames the file. Raises OSError."""
+    """Write `content` to `path`, and with `sync` also fsync it. Raises OSError.
+
+    This is the first half of `replace`: the caller renames the file.
+    """
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
     try:
         rest = content

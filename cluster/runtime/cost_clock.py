@@ -34,8 +34,9 @@ class CostClock:
         if switches != self._switches:  # otherwise the thread has not waited for anything
             self._switches = switches
             self._cpu_wait_seconds = self._cpu_wait.seconds()
+        # The time in which it neither ran nor waited for a CPU.
         asleep = time.monotonic() - worked - self._cpu_wait_seconds
-        if usage.ru_inblock != self._blocks:
+        if usage.ru_inblock != self._blocks:  # it has read from a disk since the last call
             self._disk_seconds += max(0.0, asleep - self._asleep)
         self._blocks = usage.ru_inblock
         self._asleep = asleep

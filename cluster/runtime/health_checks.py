@@ -59,6 +59,7 @@ class HealthMetrics(MetricSet):
 
     def labels(self, series: SeriesSpec, cells: Cells | None) -> Labels | None:
         """The labels of a series; None hides it. The last result of a check is hidden until the check has run."""
+        # A check has run if its gauge or one of its counters is not 0. They share their first two labels.
         if series.kind == "gauge" and not (
             cells and any(cells[one.at] for one in self.series if one.labels[:2] == series.labels)
         ):

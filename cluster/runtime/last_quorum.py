@@ -62,7 +62,7 @@ def write(data_dir: str, quorum: LastQuorum, before: LastQuorum = UNKNOWN) -> No
     place, without a sync.
     """
     path = Path(data_dir, _QUORUM)
-    head = f"[{quorum.time_ms:20}"
+    head = f"[{quorum.time_ms:20}"  # a fixed width, so that the time can be overwritten in place
     if quorum[1:] != before[1:]:
         text = f"{head}, {sorted(quorum.voters)}, {json.dumps([*quorum.urls.items()])}]\n"
         atomic_file.replace(str(path), text.encode(), mode=0o600, sync=True)

@@ -45,6 +45,7 @@ class Output:
         self._dropped = 0
 
     def line(self, level: int, text: str, stamp: str, wait_ms: int) -> None:
+        """Write one line, or drop it if the output is still full after `wait_ms`. `level` is an index into LEVELS."""
         if self._is_file:
             self._follow_rotation()
         if not self._writable.poll(wait_ms):
@@ -70,6 +71,7 @@ class Output:
             os.close(self._fd)
 
     def _follow_rotation(self) -> None:
+        """Open the path again if it no longer names the open file, because the log was rotated."""
         with suppress(OSError):  # the path is gone: create it
             if os.path.samestat(os.stat(self._name), os.fstat(self._fd)):
                 return

@@ -108,9 +108,11 @@ def read(root: Path = Path("/")) -> Limit:
 def _cgroups(root: Path) -> Iterator[Path]:
     """The directories of this process's memory cgroup and of its visible ancestors."""
     own: dict[str, PurePosixPath] = {}  # by the type of the file system
+    # A line is ID:CONTROLLERS:PATH. That of cgroup v2 has no controllers.
     for controllers, path in re.findall(r"^\d+:([^:]*):(.*)$", _text(root / "proc/self/cgroup"), re.MULTILINE):
         if not controllers or "memory" in controllers.split(","):
             own["cgroup" if controllers else "cgroup2"] = PurePosixPath(path)
+    # Of each mount: the part of the tree that is mounted, the mount point, the type of file system, and its options.
     mounts = re.findall(r"^\S+ \S+ \S+ (\S+) (\S+) .* - (\S+) \S* (\S+)$", _text(root / "proc/self/mountinfo"), re.M)
     for mounted, mount_point, kind, options in mounts:
         if kind not in own or (kind == "cgroup" and "memory" not in options.split(",")):

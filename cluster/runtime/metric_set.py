@@ -87,6 +87,7 @@ class MetricSet:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX)  # another process must not truncate a file that this one has mapped
+            # A new file, or one with another layout, is reset to zeros.
             known = os.pread(fd, 8, 0) == self._signature() and os.fstat(fd).st_size == size
             if not known:
                 os.ftruncate(fd, 0)
@@ -165,7 +166,10 @@ class MetricSet:
         return self._cached_signature
 
     def _bind(self, cells: Cells) -> None:
-        """Make every declared metric write to `cells`."""
+        """Make every declared metric write to `cells`.
+
+        The metrics are found among this object's attributes: directly, in a dict, or in a PerMember.
+        """
         self._cells = cells
         for value in vars(self).values():
             declarations = value.values() if type(value) is dict else (value,)

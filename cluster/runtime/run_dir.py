@@ -147,6 +147,7 @@ def _is_short_enough(base: str) -> bool:
 
 
 def _remove_stale(base: str) -> None:
+    """Remove this user's run directories in `base` that are not locked, because their supervisors have ended."""
     for entry in os.scandir(base):
         if not entry.name.startswith(PREFIX) or not os.path.exists(os.path.join(entry.path, MARK)):
             continue

@@ -19,6 +19,7 @@ def usage_of(pid: int) -> dict[str, float]:
     """
     try:
         with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
+            # The fields after the command's name, which may contain spaces. Item N is field N + 3 in proc(5).
             fields = file.read().rpartition(")")[2].split()
         with open(f"/proc/{pid}/smaps_rollup", encoding="ascii", errors="replace") as file:
             memory = next(int(line.split()[1]) << 10 for line in file if line.startswith("Pss:"))

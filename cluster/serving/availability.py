@@ -9,7 +9,7 @@ reports a silent apply process, and a silent raft process is noticed here. Littl
 A member that *redirects* steers new calls to the others, and ends nothing, so brief trouble costs a client nothing even
 if it knows no other member. A member that *has left* also ends the streams that it cannot serve, and refuses new
 connections, as a stopped etcd would. If no other member could do more, it serves what it can: serializable reads,
-Status and repairs (D6).
+Status and repairs (D6 in docs/reference/guarantees.md).
 
 A member that *waits* for its place in a cluster has nothing to serve, so it redirects even if no other member serves.
 It leaves once the others serve, or when apply reports that the wait is long (cluster/apply/readiness.py).
@@ -117,8 +117,9 @@ class Availability:
         self._in_touch_at = max(self._in_touch_at, now - status.out_of_touch)
         cut_off_ticks = CUT_OFF_ELECTIONS * self._election_ticks
         self._is_leaderless = now - self._leader_at >= cut_off_ticks
-        if status.leaderless < NEVER_IN_TOUCH:
+        if status.leaderless < NEVER_IN_TOUCH:  # otherwise this raft process has never heard from a leader
             self._had_contact = status.leaderless < cut_off_ticks and not status.alone
+        # `is_overtaken` means that the others commit entries without this member, which shows that they can serve.
         if not (status.others_can_serve or status.is_overtaken):
             self.others_serve = False
         elif status.leaderless < NEVER_IN_TOUCH or status.age >= cut_off_ticks:

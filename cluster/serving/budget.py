@@ -205,6 +205,7 @@ class Budget:
         """Whether the connection's unfinished responses may grow."""
         if not _fits(holder.unread, holder.address.unread, SIZES.unread - self.total.unread):
             return False
+        # Once unread responses fill their memory, only small responses are built.
         if holder.building >= SMALL_BYTES and self.total.unread >= SIZES.unread:
             return False
         return _fits(holder.building, holder.address.building, SIZES.building - self.total.building)
@@ -267,7 +268,7 @@ class Budget:
             self._set_passing(holder, None)
         if job is self._first or self._may_grow(holder):
             return True
-        if size <= short_bytes():
+        if size <= short_bytes():  # a short response may pass the waiting ones, one at a time for each connection
             if holder.passing is None and (was_passing or self._has_slot()) and self._may_pass(holder):
                 self._set_passing(holder, job)
                 return True
@@ -319,10 +320,11 @@ class Budget:
         if self._first is None and self.total.unread < SIZES.unread:
             starved = self._starved()
             if starved:
+                # Prefer the address that holds the least memory.
                 holder = min(starved, key=lambda candidate: candidate.address.held)
                 self._first = self._unpark(holder, holder.parked)
                 self._stuck_ticks = 0
-                self._waiting[holder] = self._waiting.pop(holder)
+                self._waiting[holder] = self._waiting.pop(holder)  # to the end, so that others are first next time
 
     def _unpark(self, holder: Holder, jobs: dict[Share, None]) -> Share:
         job = next(iter(jobs))
@@ -350,6 +352,8 @@ class Budget:
     # ---- time
 
     def tick(self) -> None:
+        """Free the slots for passing responses, shrink the grants to what is still unread, and deal with clients that
+        have not read for too long."""
         self._passers.clear()
         for holder in list(self._granted):
             holder.grant(0)
@@ -374,6 +378,7 @@ class Budget:
         if unread < SIZES.unread or not self._starved():
             self._stuck_ticks = 0
             self._stuck = {}
+        # The wait begins, or begins again because the clients have read a noticeable amount.
         elif not self._stuck_ticks or unread < self._stuck_bytes - SIZES.unread // 32:
             self._stuck_ticks = 1
             self._stuck_bytes = unread

@@ -121,6 +121,7 @@ class Connections:
         holder = self._budget.open(address, disconnect if address else None)
         connection = self.by_identity[identity] = self._new(identity, address, holder)
         self._opened += 1
+        # Spread the periodic checks evenly over the ticks. A connection that has already ended is checked at the next.
         connection.check_at = (self._ticks + 1 if known_address is None else self._opened) % len(self._checks)
         self._checks[connection.check_at][connection] = None
         return connection

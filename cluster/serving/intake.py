@@ -40,12 +40,13 @@ def slices(frame: bytes) -> list[bytes]:
     begin = 0
     count = 0
     session = b""
-    before = b""
+    before = b""  # the SESSION record that was in effect at `begin`, where the current batch starts
     while at + _HEADER_BYTES <= len(frame) and count <= wire.BATCH_RECORDS_MAX:
         if count and count % SLICE_RECORDS == 0:
             batches.append(before + frame[begin:at])
             begin = at
             before = session
+        # A record begins with the length of its payload, as a little-endian u32.
         length = frame[at] | frame[at + 1] << 8 | frame[at + 2] << 16 | frame[at + 3] << 24
         if frame[at + _KIND_AT] == _SESSION:  # a longer name is as invalid as its beginning
             name = frame[at + _HEADER_BYTES : at + _HEADER_BYTES + min(length, NAME_BYTES + 1)]

@@ -99,7 +99,7 @@ class Outbox:
         """Send a part of a response, in a frame of its own."""
         if connection.records:
             self._frame_records(connection)
-        connection.since_part = -len(record)
+        connection.since_part = -len(record)  # it becomes 0 when this record is put into its frame
         self.put(connection, record)
         if connection.records:
             self._send(connection)
@@ -128,6 +128,7 @@ class Outbox:
         removed only here, so a `put` changes no other state of the process."""
         new = self._new
         if self._backlogs:
+            # Retry a batch of the connections whose clients have read lately, and a batch of all that have a backlog.
             for connections in (self._recent, self._backlogs):
                 for connection in list(islice(connections, RETRIES)):
                     del connections[connection]
@@ -162,6 +163,7 @@ class Outbox:
             self._measure(connection)
 
     def _frame_records(self, connection: Connection) -> None:
+        """Join the connection's queued records into a frame. A very large last record becomes a frame of its own."""
         records = [record.encode() if isinstance(record, OpenRecord) else record for record in connection.records]
         connection.records = []
         connection.new_bytes = 0
@@ -179,6 +181,7 @@ class Outbox:
         """
         queued = self._sockets.queued_bytes(connection.identity)
         backlog = connection.unsent_bytes + queued
+        # The client has read something, or the backlog is new.
         if backlog and (queued < connection.queued_bytes or not connection.backlog):
             connection.read_at = self._ticks
             self._backlogs[connection] = None

@@ -106,7 +106,7 @@ def page(method: str, target: str, results: HealthChecks) -> Steps[Page]:
     serializable = query.get("serializable", [""])[-1] == "true"
     if results.is_apply_down():
         health = _health_page(f"RANGE ERROR:{_APPLY_DOWN}")
-    elif serializable and results.awaits_data():
+    elif serializable and results.awaits_data():  # a liveness probe passes while the member catches up
         health = _health_page("")
     else:
         health = yield from _health(query.get("exclude", []), results, serializable=serializable)

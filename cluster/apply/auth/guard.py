@@ -51,6 +51,7 @@ class Guard:
             return
         if check_read is not None:
             check_read(rights, payload)
+        # Access.USER needs only an authenticated user
         elif access is not Access.USER:
             check(rights, methods.parse(caller.method, payload), self._keyspace.attached)
 
@@ -108,7 +109,7 @@ class Guard:
         self._check_leases(rights, [int.from_bytes(payload[:8], "little", signed=True)])
 
     def check_all_leases(self, rights: Rights, payload: bytes) -> None:
-        if not rights.read.cover(b"\0", None):
+        if not rights.read.cover(b"\0", None):  # a user who may read all keys needs no check of each lease
             self._check_leases(rights, self._keyspace.leases.granted)
 
     def _check_leases(self, rights: Rights, leases: Iterable[int]) -> None:

@@ -39,6 +39,7 @@ class JwtTokens:
         self._public: Any = None
         if options == NO_TOKENS:
             return
+        # An HMAC method (HS...) signs and verifies with one secret. For the others, a public key alone can verify.
         if not private and (options.method.startswith("HS") or not public):
             raise ValueError("the key file is empty")
         algorithm = jwt.get_algorithm_by_name(options.method)

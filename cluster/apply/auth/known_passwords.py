@@ -95,8 +95,9 @@ class KnownPasswords:
         """Record a password that did not match, and return whether it counts as a guess. `rehashed` is its bcrypt hash
         with the salt of the user's hash."""
         entry = self.fingerprint(user.encode(), rehashed)
+        # `free` is how many more hashes of this password are not counted as guesses; None if the password is new.
         free = self._free_hashes.pop(entry, None)
-        if free is not None:
+        if free is not None:  # a repeat: from now on `recall` recognizes it without bcrypt
             self._wrong.use(fingerprint, self._clock())
         self._free_hashes[entry] = free - 1 if free else FREE_HASHES
         if len(self._free_hashes) > ENTRIES_MAX:

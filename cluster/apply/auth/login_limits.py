@@ -71,6 +71,7 @@ class _Buckets:
 
     def spend(self, key: Hashable, now: float) -> None:
         self._full_at[key] = max(now, self._full_at.pop(key, now)) + self._rate.seconds
+        # Drop the oldest buckets if there are too many, or if they are full again: a missing bucket counts as full.
         while len(self._full_at) > TRACKED_MAX or next(iter(self._full_at.values())) < now:
             self._full_at.popitem(last=False)
 
@@ -137,7 +138,7 @@ class FairQueue(Generic[T]):
         for key, branch in self._branches.items():
             if not must_wait(key):
                 item = branch.popleft() if isinstance(branch, deque) else branch.pop()
-                self._branches[key] = self._branches.pop(key)
+                self._branches[key] = self._branches.pop(key)  # move the branch to the end of the round
                 self._count(key, -1)
                 return item
         return None

@@ -166,6 +166,7 @@ class Logins:
     def _keep_unresolved(self, identity: bytes, slot: int, unresolved: _Unresolved) -> None:
         kept = self._unresolved.setdefault(identity, {})
         kept[slot] = unresolved
+        # Drop the oldest token beyond the limit, which is SLOTS_MAX for a process of this node.
         if len(kept) > UNRESOLVED_MAX and (len(kept) > SLOTS_MAX or not self._is_local(identity)):
             del kept[next(iter(kept))]
 
@@ -184,16 +185,17 @@ class Logins:
 
     def _find(self, token: bytes) -> _Login | None:
         """The login that a token stands for, or None if the token is unknown or fails its check."""
-        for secret in (self._secret, self._keyspace.auth.secret):
+        for secret in (self._secret, self._keyspace.auth.secret):  # the tokens of the members' own processes
             if secret and hmac.compare_digest(secret, token):
                 return self._own
+        # A token of this node's gateway is the node's secret, a separator, and a user.
         length = len(self._secret)
         if length and hmac.compare_digest(self._secret, token[:length]):
             separator = token[length : length + 1]
             rest = token[length + 1 :]
-            if separator == b"\0":
+            if separator == b"\0":  # the user that a client's certificate names
                 return _Login(rest.decode(), None, 0.0)
-            if separator == owners.SEPARATOR:
+            if separator == owners.SEPARATOR:  # the owner of a running lock or election call
                 owner = owners.decode(rest)
                 return _Login(owner.user, None, 0.0, began=owner.auth_revision)
         if self._jwt is not None:
@@ -272,9 +274,11 @@ class Logins:
         current = self._keyspace.auth
         if login.claims is not None:
             return self._principal_of_jwt(login, login.claims, current)
+        # A login without a password (a certificate, or the owner of a running call) does not expire.
         if login.password is not None and self._now - login.used > self._ttl:
             raise errors.InvalidAuthToken
         if login.auth is not current:
+            # The users or roles have changed since the last use, so check the password and make the principal again.
             user = current.users.get(login.user)
             if login.password is not None and (user is None or user.password != login.password):
                 raise errors.InvalidAuthToken

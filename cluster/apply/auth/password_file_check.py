@@ -55,6 +55,7 @@ class PasswordFileCheck:
         if self._is_busy:
             for problem in self._worker.drain():
                 self._is_busy = False
+                # Otherwise root's password has changed during the job, and the result is outdated.
                 if hash == self._hash:
                     self._report(problem)
             return

@@ -101,7 +101,7 @@ class Thread:
 
     def drain(self) -> list[bytes]:
         try:
-            count = len(os.read(self._reader, WAITING_MAX))
+            count = len(os.read(self._reader, WAITING_MAX))  # the thread writes one byte for each finished job
         except BlockingIOError:
             return []
         results = []
@@ -367,6 +367,7 @@ class Passwords:
     def _is_abandoned(self, task: _Task) -> bool:
         """Whether this is the login of a client that has disconnected since."""
         origin = self._origins.of(task.caller.identity, task.caller.id)
+        # The client had an address when it called, and the socket or its gateway no longer knows one.
         return task.attempt is not None and bool(_address(task.caller)) and origin is not None and not origin.address
 
     def _add(self, task: _Task, request_bytes: int) -> None:

@@ -67,6 +67,10 @@ class RootPassword:
             self._propose()
 
     def _propose(self) -> None:
+        """Propose one entry that recreates root with the file's password, and enables auth.
+
+        The new user gets the role root, and keeps the roles of an earlier user root.
+        """
         earlier = self._keyspace.auth.users.get(ROOT)
         roles = sorted({ROOT, *(() if earlier is None else earlier.roles)})
         requests = [

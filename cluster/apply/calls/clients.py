@@ -87,7 +87,7 @@ class Clients:
     def of(self, caller: Caller) -> Client:
         identity = caller.identity
         principal = caller.principal
-        connection = caller.id >> 32
+        connection = caller.id >> 32  # in a gateway's call, this is the connection of the gateway's client
         if connection and connection not in self._peers.get(identity, ()):  # Origins forgets a gateway that has gone
             connection = self._origins.connection(identity, caller.id)
         return self.get(identity, connection, principal.user if principal else "")
@@ -114,6 +114,7 @@ class Clients:
             address = "" if origin is None else origin.address
             holder = self._connections.get(identity).holder
             if connection:
+                # A gateway's client gets its own account of memory, apart from that of the gateway's connection.
                 holder = self._budget.open(address, lambda: self._disconnect(identity, connection))
             peer = peers[connection] = _Peer(address, holder)
         return peer
@@ -157,12 +158,12 @@ class Clients:
     def tick(self) -> None:
         """Drop the work of clients that have disconnected, and forget the idle ones."""
         self._ticks += 1
-        if self._budget.total.held:
+        if self._budget.total.held:  # notice at once the end of a connection that holds memory
             for identity, peers in list(self._peers.items()):
                 if any(peer.holder.held for peer in peers.values()):
                     self._connections.check(self._connections.get(identity))
         if self._ticks % IDLE_TICKS == 0:
-            self._last = None
+            self._last = None  # `get` marks a client as used only if it is not the cached one
             for identity, peers in list(self._peers.items()):
                 for connection, peer in list(peers.items()):
                     if not peer.holder.held and not self._forget_idle(peer):

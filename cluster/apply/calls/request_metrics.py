@@ -65,13 +65,13 @@ class RequestMetrics:
         if caller.arrived < 0:
             return
         run = (self._succeeded if succeeded else self._failed).get(READ_ONLY_TXN if caller.read_only else caller.method)
-        if run is None:
+        if run is None:  # the latency of this method is not measured
             if caller.method == _PROMOTE:
                 self._count_promotion(succeeded, error.decode())
             return
         if not run.count:
             self._open.append(run)
-        elif run.arrived != caller.arrived:
+        elif run.arrived != caller.arrived:  # this request has another latency, so it begins a new run
             run.end(self.clock())
         run.arrived = caller.arrived
         run.count += 1

@@ -66,6 +66,7 @@ def describe(call: SlowCall, origin: Origin, user: str) -> str:
     key, complete = first_key(shape.request.DESCRIPTOR, call.request)
     what = shape.path.rpartition("/")[2]
     if key:
+        # A key that was captured only in part gets a limit below its length, so that it is shown as truncated.
         what += f" key={_quoted(key, KEY_BYTES_MAX if complete else min(KEY_BYTES_MAX, len(key) - 1))}"
     who = f"{origin.via} client {origin.address}"
     if user:
@@ -89,8 +90,8 @@ def first_key(descriptor: Any, head: bytes) -> tuple[bytes, bool]:
     """
     at = 0
     while at < len(head):
-        tag, at = _varint(head, at)
-        number, at = _varint(head, at)
+        tag, at = _varint(head, at)  # the low 3 bits are the wire type, and the rest is the field's number
+        number, at = _varint(head, at)  # the value of a varint field, or else the length of the content
         if tag & 7 == _VARINT:
             continue
         if tag & 7 != _LENGTH_DELIMITED:

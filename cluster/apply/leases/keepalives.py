@@ -157,8 +157,8 @@ class KeepAlives:
         """On a follower: send the new calls to the leader as one request, resend the overdue requests, and relay those
         of other members.
 
-        Without a leader, this member's requests go only to relays, and those of other members are dropped. `now` is the
-        current tick.
+        If `has_leader` is false, this member's requests go only to relays, and those of other members are dropped.
+        `now` is the current tick.
         """
         if has_leader:
             for remote in self._remote:
@@ -237,7 +237,7 @@ class KeepAlives:
             outcomes = [
                 None if lease in unsettled else self._evaluate(kind, lease, now, resets) for kind, lease in remote.items
             ]
-            if None in outcomes:
+            if None in outcomes:  # one response covers all calls of a request, so they wait together
                 self._remote_postponed.append(remote)
             else:
                 body = _APPLIED.pack(index) + b"".join([_RESULT.pack(*each) for each in outcomes if each is not None])
@@ -286,6 +286,7 @@ class KeepAlives:
         """
         if not self._results and not self._responses:
             return []
+        # First the results that were held back earlier, then the new ones.
         ready = [result for index, results in self._responses if index <= applied for result in results]
         self._responses = [response for response in self._responses if response[0] > applied]
         for index, results in self._results:
@@ -308,7 +309,7 @@ class KeepAlives:
         self._remote += self._remote_postponed
         self._postponed = []
         self._remote_postponed = []
-        first_time: list[int] = []
+        first_time: list[int] = []  # the requests that have become overdue for the first time
         for number, request in list(self._in_flight.items()):
             if sent_before is None or request.sent <= sent_before:
                 self._overdue[number] = self._in_flight.pop(number).calls
@@ -316,7 +317,7 @@ class KeepAlives:
                     first_time.append(number)
         if sent_before is None:  # this member may be the next lessor
             self._arrived += self._withdraw(list(self._overdue))
-        elif len(first_time) > REPEATED_MAX:
+        elif len(first_time) > REPEATED_MAX:  # too many to resend one by one: merge them under a new number
             self._number += 1
             self._overdue[self._number] = self._withdraw(first_time)
 

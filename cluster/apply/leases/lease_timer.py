@@ -239,7 +239,7 @@ class LeaseTimer:
         ended, work = self._overdue(now)
         if now < self._throttled_until:
             return ended
-        limit = int(now * 1000) << 64
+        limit = int(now * 1000) << 64  # a heap item is `deadline << 64 | id`, so the items below this are due
         heap = self._heap
         deadlines = self._deadlines
         examined = 0
@@ -247,12 +247,12 @@ class LeaseTimer:
             examined += 1
             entry = heapq.heappop(heap)
             id = entry & _MASK
-            if id >> 63:
+            if id >> 63:  # lease IDs are signed
                 id -= 1 << 64
             deadline = deadlines.get(id)
             if deadline is None:
                 continue  # the lease has ended
-            if deadline << 64 >= limit:
+            if deadline << 64 >= limit:  # the lease was renewed after this item was pushed
                 heapq.heappush(heap, deadline << 64 | id & _MASK)
                 continue
             if id not in self._leases.granted:
@@ -324,8 +324,8 @@ class LeaseTimer:
             deadline = self._deadlines.get(id)
             if ttl > CHECKPOINT_SECONDS and deadline is not None:
                 left = int(deadline / 1000 - now)
-                if 0 < left < ttl - 1:
-                    due.append((id, left + 1))
+                if 0 < left < ttl - 1:  # skip a lease that is about to expire, or still has nearly its full TTL
+                    due.append((id, left + 1))  # rounded up, so that the lease cannot end early
             if len(due) == CHECKPOINT_MAX:
                 break
         return due

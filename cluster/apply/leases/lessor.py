@@ -196,6 +196,7 @@ class Lessor:
             self.batch_refused(next(iter(self._proposed)))
         for id in changes.remaining:
             self._resetting.pop(id, None)
+        # A TTL of None marks a lease that has ended.
         if changes.granted and None in changes.granted.values():
             self._timer.throttle(seconds, now)
 
@@ -272,6 +273,7 @@ class Lessor:
     def keep_alive(self, caller: Caller, payload: bytes) -> None:
         lease = protobuf.single_int_field(payload)
         if lease:
+            # The fast path: the request has only the ID, whose encoded bytes are reused for the response.
             id_field = tags.LEASE_KEEP_ALIVE_RESPONSE_ID + payload[1:]
             self._add(Call(caller, KEEP_ALIVE, lease, False, self._raft.ticks, id_field))
         else:

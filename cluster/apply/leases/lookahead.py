@@ -70,6 +70,7 @@ class Lookahead:
         unsettled = self.unsettled
         while unsettled and next(iter(unsettled.values())) <= applied:
             unsettled.popitem(last=False)
+        # The announced entries help only if no unknown entry lies between them and the applied ones.
         return max(applied, self._last) if applied >= self._after else applied
 
     def _scan(self, entry: Entry) -> None:

@@ -235,11 +235,14 @@ class Proposals:
         return []
 
     def resend(self, now: int, *, all: bool) -> None:
-        """Send all batches again, or only the overdue ones. If a later batch is applied before an earlier one, the
-        earlier one gets a new number."""
+        """Send the overdue batches again or, with `all`, every pending batch.
+
+        A batch is overdue after `retry_ticks`, doubled for each attempt up to six. If a later batch is applied before
+        an earlier one, the earlier one gets a new number.
+        """
         for pending in self._pending.values():
             if all or now - pending.sent >= self._retry_ticks << min(pending.attempts - pending.lost, 6):
-                if pending.timed and (time_ms := self._time_ms()):
+                if pending.timed and (time_ms := self._time_ms()):  # replace the batch's time with the current one
                     record = time_record(time_ms, self._level())
                     pending.data = b"".join([pending.data[:_TIME_AT], record, pending.records()])
                 self._send(pending, now)
@@ -279,7 +282,7 @@ class Proposals:
             if not resendable:
                 continue
             stays = len(resendable) < len(callers)
-            if stays:
+            if stays:  # keep the callers' positions, with placeholders that get no response
                 pending.callers = [Caller(b"", 0, each.method) if each.resendable else each for each in callers]
             else:
                 self._remove(pending)

@@ -175,7 +175,7 @@ class RaftClient:
     def attached(self, session: int) -> None:
         """Begin the session that raft has granted. Ask raft to replay what this member had applied before a restart."""
         self.session = session
-        self._reported_at = -REPORT_TICKS
+        self._reported_at = -REPORT_TICKS  # so that the next `report` is sent in any case
         self.status = Status(session, 0, 0, 0, admission=self.status.admission)
         self._alone_since = NEVER
         mark = self.high_water
@@ -192,6 +192,7 @@ class RaftClient:
         self.high_water.advance_term(status.term)
         if self.first_status is None:
             self.first_status = status
+        # For `is_single_member`, keep the commit index at which raft first reported that this member is alone.
         if not status.alone:
             self._alone_since = NEVER
         elif not self._change_requested:
@@ -225,8 +226,10 @@ class RaftClient:
             self.send(Applied(self.session, now[0], durable, int(has_old_members), int(is_upgraded), int(is_impaired)))
 
     def propose(self, method: int, request: Protobuf, *, once: bool = False) -> int:
-        """Propose a request that no client waits for. Returns the number of its batch
-        (cluster/apply/proposer/proposals.py)."""
+        """Propose a request that no client waits for, and return the number of its batch.
+
+        With `once`, the request is not proposed again under a new number if a later batch overtakes it (proposals.py).
+        """
         record = wire.encode(method, Kind.CALL, 0, 0, request.SerializeToString())
         batch = [_FOR_THIS_NODE, record] if self._keyspace.auth.on else [record]
         return self.proposals.add(batch, [Caller(b"", 0, method)], self.ticks, once=once)

@@ -59,15 +59,18 @@ class Browser:
     def usage(self, caller: Caller, payload: bytes) -> Result | Scan:
         store = self._keyspace
         request = parsed(pb.UsageRequest, payload)
-        if 0 < len(request.cursor) <= row_keys.POSITION_SIZE:
+        if 0 < len(request.cursor) <= row_keys.POSITION_SIZE:  # too short to be a cursor of an earlier page
             raise errors.Malformed
         separator = request.separator or b"/"
         ranges, depth, partial = self._select(caller, request.prefix, separator, request.folder)
         page = usage.page(store.engine, store.tombstones, ranges, depth, separator, request.cursor, request.largest)
         page.partial = partial
+        # The request covers all keys, so add the store's total size, and the part of it that belongs to no key.
         if not (partial or request.prefix or request.folder):
             page.size_in_use = store.size_bytes
             page.other_bytes = store.size_bytes - store.state.size + row_keys.CHANGE_BYTES * len(store.tombstones.all)
+        # The first of several pages gets an estimate of the number of keys, unless the keys of ended leases are still
+        # being deleted.
         if page.cursor and not request.cursor and not store.tombstones.ending:
             page.expected_keys = store.key_counts.estimate(*ranges[-1])
         return store.read_in_slices(_respond(page.SerializeToString()))

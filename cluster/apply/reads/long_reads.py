@@ -137,6 +137,7 @@ class LongReads:
         group.reads[read] = None
         group.holder.add_requests(read.request_bytes)
         self.count += 1
+        # Only a read that can start again may wait for memory. Then `may_build` parks it, and `work` is dropped.
         can_wait = payload is not None and (isinstance(work, Scan) or self._store.is_repeatable(caller))
         if can_wait and not self._budget.may_build(group.holder, read.job, 0):
             return
@@ -153,6 +154,7 @@ class LongReads:
             if read.payload is None and read.pieces is None:  # an applied write belongs in the audit log
                 self._replies.record_success(read.caller)
             connection = self._connections.by_identity.get(client.identity)
+            # The client has received some parts. An empty part tells it that the rest will not come.
             if read.pieces is not None and connection is not None and connection.accepts_parts:
                 connection.in_parts.discard(read.caller.id)
                 self._outbox.put_part(connection, wire.encode(read.caller.method, Kind.PART, 0, read.caller.id, b""))
@@ -181,11 +183,12 @@ class LongReads:
         work = read.work
         caller = read.caller
         connection = self._connections.get(caller.identity)
-        if read.pieces is not None:
+        if read.pieces is not None:  # the response is being sent in parts
             has_space = self._outbox.has_space_for_part(connection, read.job)
             return has_space and self._send_part(read, connection, read.pieces)
         if isinstance(work, Result):
             return self._outbox.has_space(connection, read.job) and self._send(read, connection, work)
+        # The response is unfinished, and the next slice needs memory.
         holder = read.group.holder
         was_passing = read.job is holder.passing
         if connection.address and not self._outbox.has_space(connection, read.job):  # its response would wait
@@ -193,13 +196,14 @@ class LongReads:
                 self._budget.end_building(holder, read.job)
             return False
         if not self._budget.may_build(holder, read.job, read.size):
+            # It may no longer pass others: drop its work, and start again later.
             if was_passing and read.payload is not None:
                 read.work = None
                 read.hold(0, 0)
             return False
         if work is not None:
             return self._continue(read, self._store.step(work))
-        read.began = self._store.clock()
+        read.began = self._store.clock()  # the earlier work was dropped, so the read starts again
         return self._continue(read, self._store.start(caller, read.payload or b""))
 
     def _continue(self, read: _Read, work: Result | Scan | None, is_allowed: bool = True) -> bool:
@@ -241,6 +245,7 @@ class LongReads:
             self._store.respond(caller, result)
             return False
         header = self._replies.header(result.revision)
+        # The first part begins with the size of the whole response.
         read.pieces = deque([_WHOLE.pack(len(header) + read.unread), header, *filter(None, result.parts)])
         read.work = None
         self._replies.record_success(caller)

@@ -103,6 +103,7 @@ class RangeStreams:
             if payload:
                 if kind != Kind.STREAM_RESUME or len(payload) != _PARTS.size:
                     raise errors.Malformed
+                # The client accepts this many more parts.
                 stream.window = (stream.window or 0) + _PARTS.unpack(payload)[0]
             self._read_next(stream)
 
@@ -162,15 +163,17 @@ class RangeStreams:
         if stream is None:
             return None
         principal = caller.principal
+        # Record the auth revision of the first part. Later parts are refused if the user is deleted and added again.
         if principal is not None and not principal.began:
             stream.caller = replace(caller, principal=principal._replace(began=self._keyspace.auth.revision))
         if stream.paused:
             stream.reading = False
             return None
         request = stream.request
-        if not stream.count:
+        if not stream.count:  # the first part fixes the revision of all parts
             stream.revision = self._keyspace.revision
             request.revision = stream.revision if stream.is_latest else request.revision
+        # A count, or a result that is not sorted by key, is read whole, as a plain Range.
         if request.count_only or request.sort_target != pb.RangeRequest.KEY:
             return self._keyspace.read(Method.RANGE, request.SerializeToString())
         keys = stream.left if stream.count else min(FIRST_KEYS, stream.left)
@@ -189,6 +192,7 @@ class RangeStreams:
             if stream.tail is None:
                 self._finish(stream, b"", count, more=False)
             else:
+                # This has counted the keys beyond the limit, for the last page that `_part_done` has kept.
                 self._finish(stream, stream.tail, stream.count + count, more=True)
         elif stream.request.sort_target != pb.RangeRequest.KEY:
             self._finish(stream, result.body, 0, more=False)  # the body has `more` and `count`

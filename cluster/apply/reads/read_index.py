@@ -95,13 +95,14 @@ class PendingReads:
         self._confirmed: deque[tuple[int, _Request]] = deque()  # by index
 
     def add(self, read: Read, *, serializable: bool = False) -> None:
-        """Let a read wait. Serializable reads wait only while `recovering`."""
+        """Let a read wait for a read index or, if it is `serializable`, only until `recovering` has ended."""
         self.waiting += 1
         (self._serializable if serializable else self._arrived).append(read)
 
     def start_request(self, now: int) -> int | None:
         """Begin a request for all reads that have arrived. Returns its context, or None if no request is needed now."""
         if self._in_flight is not None:
+            # Overlap it with a second request only if the members are distant, and enough reads have arrived since.
             if not (self._is_distant and self._arrived and len(self._arrived) * OVERLAP >= self.waiting):
                 return None
             self.retry_request(now)
@@ -125,6 +126,10 @@ class PendingReads:
             self._await_index(request, upto)
 
     def _await_index(self, request: _Request, upto: int) -> None:
+        """Let a confirmed request wait until entry `upto` is applied.
+
+        Its round trip also updates whether the members count as distant.
+        """
         now = self._clock()
         if now - request.sent_at < DISTANT_SECONDS:
             self._near_at = now

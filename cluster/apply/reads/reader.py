@@ -81,7 +81,11 @@ class Reader:
     # ---- arrival
 
     def add(self, caller: Caller, payload: bytes, *, serializable: bool = False) -> None:
-        """Serve the read when the store is recent enough. Raises TooManyRequests."""
+        """Serve the read when the store is recent enough. Raises TooManyRequests.
+
+        The read waits for a read index, unless it is `serializable` or the cluster has a single member. After a
+        restart, every read waits until the recovery has ended.
+        """
         if self._cancelled and caller.id in self._cancelled.get(caller.identity, ()):
             self.drop_cancelled()  # the ID is reused
         queue = self._queue(caller, payload)
@@ -164,13 +168,14 @@ class Reader:
             if not (
                 self._outbox.has_space(connection, queue.job) and self._budget.may_respond(queue.holder, queue.job)
             ):
+                # So `_measure` does not blame the member for this wait.
                 self._started[queue.client.account] = float("inf")
                 return False
             caller, payload, since = reads.popleft()
             self.queued -= 1
             queue.holder.add_requests(-ITEM_BYTES - len(payload))
             began = self._clock()
-            if not count:
+            if not count:  # only the first read of a step is measured
                 self._measure(queue.client.account, caller, since, began)
             work = store.start(caller, payload)
             if isinstance(work, Result) and work.parts is None and len(work.body) <= budget.SMALL_BYTES:
@@ -189,6 +194,7 @@ class Reader:
         """
         self._metrics.read_queue_seconds.observe(began - since)
         if caller.method == _RANGE:
+            # From this time on, no earlier read of the account was ahead of this one.
             next_since = min(max(since, self._started.get(account, since)), began)
             self._metrics.read_delay_seconds.observe(since - caller.arrived + began - next_since)
         self._started[account] = began
@@ -200,6 +206,7 @@ class Reader:
         self._cancelled.setdefault(caller.identity, set()).add(caller.id)
 
     def drop_cancelled(self) -> None:
+        """Drop the reads passed to `cancel`, whether they wait for a read index, are queued, or are running."""
         if not self._cancelled:
             return
         cancelled = self._cancelled

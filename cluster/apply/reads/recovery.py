@@ -94,6 +94,7 @@ class Recovery:
         if waited_for_leader and self._replayed and self._is_member:
             self._reads.end_recovery()
         self.active = self._reads.recovering
+        # A member that started in term 0 has never had an entry, so it cannot have revealed one.
         has_empty_log = raft.first_status is not None and raft.first_status.term == 0
         if not self.active or (has_empty_log and not mark.exact):
             mark.settle(*keyspace.applied, keyspace.revision)
@@ -101,6 +102,7 @@ class Recovery:
             return frames
         self._held += frames
         self._held_bytes += sum([len(client.frame) + _FRAME_OVERHEAD_BYTES for client in frames])
+        # Hold the frames until the time is up, the store has reached an exact mark, or too many bytes are held.
         if not (waited or (mark.exact and self._replayed) or self._held_bytes > HELD_BYTES_MAX):
             return []
         held = self._held
@@ -117,4 +119,5 @@ class Recovery:
         """Whether the store has applied every entry that this member is known to have revealed."""
         applied = self._keyspace.applied[0]
         first = self._raft.first_status
+        # A mark that is only a lower bound does not suffice: the store must also reach raft's first commit index.
         return applied >= self._mark.index and (self._mark.exact or (first is not None and applied >= first.commit))

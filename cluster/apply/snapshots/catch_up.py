@@ -118,8 +118,9 @@ class CatchUp:
                 if not self._fetching and self._ready is None:
                     self._fetch(index, decode_sources(sources))
             case Install(_, index):
-                if not index and self.health.damage:
+                if not index and self.health.damage:  # index 0 stands for an empty store
                     raise Replayed("the log begins at entry 1: it is replayed into a new store")
+                # The snapshot must be the ready one, and newer than the store unless the store is damaged.
                 if self.ready == index > (0 if self.health.damage else self._keyspace.applied[0]):
                     raise Replaced(f"the snapshot at entry {index} replaces the store")
             case Discard(_, index):
@@ -166,7 +167,7 @@ class CatchUp:
         return [*damage, f"kvorum: this member is behind and is receiving a snapshot of the store: {how_far}"]
 
     def _fetch(self, index: int, sources: list[Source]) -> None:
-        if not self._tried.issuperset(sources):
+        if not self._tried.issuperset(sources):  # a new source is tried at once, even during a pause
             self._pause_ticks = 0
         elif self._ticks < self._paused_until:
             return

@@ -157,7 +157,7 @@ class PeerLink:
 
     def send(self, call: int, request: pb.SnapshotRequest, deadline: float) -> None:
         record = wire.encode(Method.SNAPSHOT, Kind.CALL, 0, call, request.SerializeToString())
-        while self._poller.send(self._socket, self._head, record):
+        while self._poller.send(self._socket, self._head, record):  # it returns an errno until it has sent the message
             self._wait(deadline, "no connection", ms_max=20)
 
     def receive(self, deadline: float) -> list[wire.Record]:
@@ -211,7 +211,7 @@ class Reader:
             if blob:
                 hit("fetcher.piece")
                 self._bytes += len(blob)
-                if self._rate:
+                if self._rate:  # sleep until the average rate is down to the limit
                     time.sleep(max(0.0, self._began + self._bytes / self._rate - time.monotonic()))
                 return blob
         raise SourceFailed("it has not begun to send the snapshot")

@@ -64,6 +64,7 @@ class Pieces:
         if wire.HEADER.size + request.ByteSize() > FIRST_CALL_BYTES_MAX:
             self._exchange(pb.SnapshotRequest(snapshot=_NO_SNAPSHOT, hold=True))  # any response, also an error, will do
         self._id = _parsed(self._exchange(request)).snapshot
+        # Time a request that needs no work at the source, as the window's first measure of the round trip.
         began = clock()
         _parsed(self._exchange(pb.SnapshotRequest(snapshot=self._id, hold=True)))
         self._window = Window(min(WINDOW_MAX, SIZES.transfer_window // PIECE_BYTES), clock() - began)
@@ -75,7 +76,7 @@ class Pieces:
         """
         while len(self._in_flight) < min(self._window.size, self._left):
             self._send(pb.SnapshotRequest(snapshot=self._id), self._window.size)
-        if self._clock() - self._sent_at >= HOLD_SECONDS:
+        if self._clock() - self._sent_at >= HOLD_SECONDS:  # tell the source that this receiver is still there
             # Its response is ignored: the source forgets the snapshot when it sends the last piece.
             self._transmit(pb.SnapshotRequest(snapshot=self._id, hold=True))
         request, record = self._receive()

@@ -298,7 +298,7 @@ class Snapshots:
                 return
             if snapshot.left is None or len(snapshot.buffer) < snapshot.wanted:
                 return
-            last = not snapshot.left
+            last = not snapshot.left  # all data has been sent, so this piece is the checksum
             snapshot.left = max(0, snapshot.left - len(snapshot.buffer))
             piece = snapshot.buffer
             snapshot.buffer = b""

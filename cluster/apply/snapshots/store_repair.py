@@ -80,6 +80,7 @@ class StoreRepair:
         if not damage.is_replayed(store) and damage.put_back(store):
             log.warn(f"{damage.aside(store)} is moved back to {store}, because it has not been replaced")
         self._note = damage.read_note(store)
+        # A damaged store that was set aside is kept until its replacement has flushed at least as much.
         if exists(damage.aside(store)):
             lost = damage.read_note(damage.aside(store))
             self._rebuilt_at = max(lost.flushed if lost else 0, 1)
@@ -95,6 +96,7 @@ class StoreRepair:
             self._relapse.unlink(missing_ok=True)
         self.may_compact = not self._knows_damaged_table()
         self._metrics.store_rebuilding.set(float(bool(health.damage or self._rebuilt_at)))
+        # `interrupted` creates this file if known damage keeps stopping the process
         if not exists(self._relapse):
             try:
                 return self._open_store()
@@ -173,6 +175,7 @@ class StoreRepair:
         return StoreDamaged(self.health.damage).is_in_table
 
     def _record(self, found: StoreDamaged) -> str:
+        """Find the damaged file if possible, then log, count and store the damage. Returns its description."""
         found = blob_files.located(self._store, found, LOCATE_SECONDS)
         self._metrics.store_damages.add()
         self._metrics.store_rebuilding.set(1.0)

@@ -45,6 +45,7 @@ class Periodic:
         """Record the current revision, and return the revision to compact to, or 0. Call it every `seconds`."""
         self._revisions.append(revision)
         self._wait -= 1
+        # The requested compaction has happened, so wait a full interval. Until then each sample requests one.
         if 0 < self._requested <= compacted:
             self._wait += SAMPLES
             self._requested = 0

@@ -109,6 +109,7 @@ class Defragmenter:
             self._waiting = []
             return
         self._peak_bytes = max(self._peak_bytes, self._keyspace.size_bytes)
+        # The initial peak was estimated from compressed files, so add what the compression of blob files has saved.
         if self._opened_bytes and self._quota.disk_full:
             self._peak_bytes = max(self._peak_bytes, self._opened_bytes + _saved_bytes(self._keyspace.engine))
         if self._running is None and not self.needs_reopen:

@@ -159,6 +159,8 @@ class Quota:
         lacks_disk = growth > self._disk_headroom
         if lacks_disk:
             self._update_disk_alarms(disk_full=True)
+        # Refusing would save no space, because the others' writes reach this disk too. So only the quota counts, unless
+        # the WAL is full: then this member could not apply the write.
         if lacks_disk and self._raft.others_serve:
             if self._raft.status.full:
                 self._replies.fail(caller, errors.NoLeader())  # the one error after which every client tries another
@@ -207,6 +209,7 @@ class Quota:
         limit = self._raft.ticks - self._timeout_ticks
         if self._leader_full is not None and self._leader_full[1] <= limit:
             self._leader_full = None
+        # A full disk counts as full until `margin_bytes` are free, so that the state does not flap.
         self._update_disk_alarms(disk_full=self._disk_headroom < (self.disk.margin_bytes if self._disk_full else 0))
         if self._raised_at is not None and self._raised_at <= limit:
             self._raised_at = None
@@ -231,6 +234,7 @@ class Quota:
         return self._keyspace.alarms.is_active(NOSPACE, self._node.member_id)
 
     def _raise_alarm(self, refused: int) -> None:
+        """Propose the NOSPACE alarm, unless it is in flight. `refused` is the size of the refused write, or 0."""
         if self._raised_at is None:
             log.warn(f"the data has reached the quota of {self.quota_bytes} bytes: raising the NOSPACE alarm")
             self._raised_at = self._raft.ticks

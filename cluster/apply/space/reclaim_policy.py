@@ -88,6 +88,7 @@ def young_goal(size: int, quota: int, resume: int | None, reserved: float, start
     FOLLOWER_START on a follower, which then waits a little longer. `resume` is the `resume_size` while the quota's
     alarm is active, and otherwise None.
     """
+    # (1 - start) / (1 - START) is 1 on the leader and less on a follower, so the leader reaches its threshold first.
     if resume is None and size <= quota * (1 - reserved * (1 - start) / (1 - START)):
         return None
     return int(max((quota if resume is None else resume) - 2 * reserved * quota, GOAL * quota))
@@ -214,15 +215,19 @@ def decide(size: int, goal: int, quota: int, resume: int | None, savings: Saving
     compact = Decision(Action.COMPACT, target, freed)
     if freed >= needed:
         return compact
+    # The counted savings miss the goal, but no alarm depends on this compaction. Finish the count, and then compact
+    # only if that frees a considerable amount and leaves the store below the quota.
     if resume is None or size <= resume:
         if savings.counted < old:
             return Decision(Action.COUNT, old)
         worthwhile = freed > max((quota - size) / 2, GAIN_MIN * quota) and size - freed < quota
         return compact if worthwhile else Decision(Action.WAIT)
     if savings.counted < old:
+        # Writes are refused, so do not finish the count if the savings so far end the alarm with a margin.
         return compact if size - freed <= FIRST_AID * resume else Decision(Action.COUNT, old)
-    if size - freed <= resume:
+    if size - freed <= resume:  # it misses the goal, but ends the alarm
         return compact
+    # Nothing that may be compacted ends the alarm. Find out whether younger history would, to report the obstacle.
     if size - savings.oldest(size - resume, newest)[1] <= resume:
         return Decision(Action.TOO_YOUNG)
     return Decision(Action.COUNT, newest) if savings.counted < newest else Decision(Action.LIVE_DATA)

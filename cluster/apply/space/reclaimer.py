@@ -119,6 +119,7 @@ class Reclaimer:
         may_propose = bool(raft.status.leader) and not recovering and not keyspace.alarms.corrupt
         growth = self._measure_growth(size, is_leader=is_leader, is_in_touch=may_propose)
         reserve = policy.reserve(quota, growth) if quota else 0.0
+        # Sweep without pauses above URGENT of the quota, if there is an alarm or less than twice the reserve is free.
         self._sweeper.urgent = 0 < max(URGENT, 0.0 if resume else 1 - 2 * reserve) * quota < size
         if may_propose and (resume is not None or self._clear_at):
             self._clear_alarms(size)
@@ -204,7 +205,7 @@ class Reclaimer:
         old = self._ages.sample(now, newest)
         if young_goal is not None:
             return policy.decide(size, young_goal, quota, resume, savings, old, newest)
-        expired = self._kept_ages.sample(now, newest)
+        expired = self._kept_ages.sample(now, newest)  # the newest revision that is older than KEEP_SECONDS
         decision = policy.decide(size, int(policy.GOAL * quota), quota, None, savings, expired, newest)
         if decision.action is Action.WAIT and savings.counted < old:  # a burst must not have to wait for the count
             return Decision(Action.COUNT, old)
@@ -216,7 +217,7 @@ class Reclaimer:
         if decision.action is Action.COUNT:
             if self._counting is None:
                 self._counting = self._count(decision.revision, size // RESOLUTION)
-            if next(self._counting, True):
+            if next(self._counting, True):  # the generator yields None, so True means that it has ended
                 self._counting = None
         elif decision.action is Action.COMPACT:
             self._proposed = decision
@@ -254,6 +255,7 @@ class Reclaimer:
         """
         raft = self._raft
         active = self._keyspace.alarms.by_quota
+        # Forget the alarms that have ended, and log those whose end this member has proposed.
         for ended in [member for member in self._clear_at if member not in active]:
             del self._clear_at[ended]
             if ended in self._clearing and not self._keyspace.alarms.is_active(NOSPACE, ended):

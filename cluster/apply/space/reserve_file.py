@@ -68,7 +68,9 @@ class ReserveFile:
         self.is_lent = False
 
     def _is_wal_allocated(self) -> bool:
+        """Whether the WAL has taken the space for its first two segments, or needs none on this file system."""
         try:
+            # On another file system, the WAL does not compete for this space.
             if self._wal_dir.stat().st_dev != self._path.parent.stat().st_dev:
                 return True
             files = segments.listing(self._wal_dir)

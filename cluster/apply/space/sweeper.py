@@ -98,6 +98,7 @@ class Sweeper:
         if not self.busy:
             self._changes = min(self._changes, CHANGES_MAX)  # catching up on a long wait at once would stall clients
             return False
+        # Run enough steps to visit two old changes for each new one.
         for _ in range(max(1, 2 * self._changes // STEP_CHANGES)):
             if self.sweeping:
                 self._step()
@@ -115,6 +116,7 @@ class Sweeper:
         hit("applyBeforeSweep")
         if self.urgent:
             self._keyspace.sweep_limits.clear()
+        # This step's size, as a fraction of a whole one: what fits into STEP_SECONDS, or what the new changes need.
         share = self._keyspace.sweep_share = min(1.0, max(self._share, self._changes / CHANGES_MAX))
         began = self._clock()
         cost = self._cost_clock()
@@ -128,5 +130,6 @@ class Sweeper:
             self._physical.clear()
         now = self._clock()
         self._on_step(began, now)
+        # Scale the next step so that it takes STEP_SECONDS, but at most double it.
         self._share = max(SHARE_MIN, share * STEP_SECONDS / max(self._cost_clock() - cost, STEP_SECONDS / 2))
         self._next = now + PAUSE * (now - began) if self._served else now

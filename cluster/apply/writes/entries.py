@@ -77,6 +77,7 @@ class Entries:
 
     def add(self, write: Write, cost: int) -> None:
         """Add a write with the expected `cost`, preceded by the records that switch to its session and its user."""
+        # A ranged write must not join an entry that has writes from `add_batch`, which are in `_callers` only.
         self._extend(len(write.payload), cost, alone=write.lane == RANGED and len(self._callers) > len(self._writes))
         caller = write.caller
         session = write.session

@@ -137,6 +137,7 @@ class Reception:
         join its cluster (cluster/apply/readiness.py). Otherwise empty."""
 
     def accept_frame(self, client: ClientFrame) -> None:
+        """Accept a frame by the fast path for puts, or record by record. It waits behind any deferred frames."""
         if self._deferred and client.identity in self._deferred:
             self._defer(client)
         elif self._root.is_closed or self.refusal or not self._accept_plain_puts(client):
@@ -192,6 +193,7 @@ class Reception:
         identity = client.identity
         frame = client.frame
         context = b""
+        # A leading session record is cut off. `context` collects the records that precede the puts in the log instead.
         resendable = frame.startswith(_SESSION_HEAD)
         if resendable:
             name = frame[_NAME_START:_NAME_END]
@@ -209,12 +211,13 @@ class Reception:
         ]
         if len(callers) + int(resendable) > wire.BATCH_RECORDS_MAX or self._raft.overloaded:
             return False
+        # The quota counts 256 bytes for a put, besides its key and value.
         if not self.queue.is_open or self._quota.headroom() < len(frame) + 256 * len(callers):
             return False
         if not callers:
             return True
         if self._logins.on:
-            status = self._scanner.status(frame)
+            status = self._scanner.status(frame)  # the token slot that all calls have in their `status` field, or None
             principal = None if status is None else self._logins.try_authenticate(identity, status)
             if principal is None:  # several users, or authentication failed
                 return False
@@ -285,6 +288,7 @@ class Reception:
                     self._accept_only_members(caller, record)
                 self._dispatch(caller, route, record.kind, record.payload, session)
             except errors.KvorumError as error:
+                # What counts as a duplicate key depends on the cluster's feature level, which may not be known yet.
                 if may_wait and isinstance(error, errors.DuplicateKey) and self._awaits_feature_level(record):
                     self._deferred[identity] = _Deferred(_PUBLICATION, self._clock() + DEFER_SECONDS, [])
                     self._defer_records(identity, records[number:], session)
@@ -404,6 +408,8 @@ class Reception:
             raise _unimplemented(caller.method, f"unknown method {caller.method}")
         call = route.call
         if call is None:
+            # Validating a transaction is expensive, so it becomes a job if the turn's time is used up. But while the
+            # feature level is unknown, its error must reach `_accept_records`, which may defer the frame.
             if caller.method == _TXN and self.transactions.must_wait(caller, self.now) and self._raft.features.known():
                 self._dispatch_later(caller, route, payload, session)
             else:
@@ -426,6 +432,7 @@ class Reception:
 
         If its client has `cancelled` it, a read is dropped, but a write is still proposed. Raises the caller's error.
         """
+        # Reject a transaction in which a member of an older release would find a duplicate key.
         strict = caller.method == _TXN and self._raft.features.level() < NESTED_DELETIONS
         path, payload, request = accept(caller.method, payload, self._limits, strict)
         caller.arrived = self.now
@@ -463,6 +470,7 @@ class Reception:
         if self._raft.overloaded:
             raise errors.TooManyRequests
         copied = COPIED_BYTES_MAX + self._limits.max_request_bytes  # the most that ignore_value writes
+        # Skip the exact calculation if even the worst case fits. The quota counts 256 extra bytes for each put.
         if self._quota.headroom() >= len(payload) + 256 * self._limits.max_txn_ops + copied:
             return True
         if session is not None and self._client_sessions.has_applied(session, caller.id):

@@ -99,6 +99,7 @@ class WriteQueue:
             queues = self._queues[client] = {}
         queue = queues.get(write.shape)
         if queue is None:
+            # All queues of a client in one lane have the same parent, so together they get one client's share.
             parents = [
                 other.parent for other in queues.values() if other.lane == write.lane and other.parent is not None
             ]
@@ -150,6 +151,8 @@ class WriteQueue:
             return 0
         expected = write.operations * queue.operation_cost
         if write.lane == RANGED and not queue.is_measured:
+            # The cost is unknown. A queue's first write is expected to cost what other queues' first writes did.
+            # Without that figure, and for further writes, half of the window is assumed.
             uses_first_cost = self._first_cost != 0 and not queue.has_proposed
             expected = self._first_cost if uses_first_cost else entries.WINDOW / 2
         cost = max(write.operations + len(write.payload) // COST_BYTES, int(expected))
@@ -165,13 +168,15 @@ class WriteQueue:
         Each write gets a part of the time in proportion to its operations plus its item in `costs`, which is the work
         in bytes that the store measured for an expensive write. Both dictionaries are keyed by position in `callers`.
         """
+        # The entry's total weight, in bytes. An operation weighs KEY_BYTES. A caller without a Write came from
+        # `add_batch`, and has one operation.
         weight = limits.KEY_BYTES * (len(callers) - len(writes)) + sum(costs.values())
         for index, known_write in writes.items():
             operations = known_write.operations if index < len(callers) else 1
             weight += limits.KEY_BYTES * operations
         seconds_per_weight = seconds / max(weight, 1)
         for position, caller in enumerate(callers):
-            if not caller.identity:
+            if not caller.identity:  # not a client: the process's own call, or a placeholder
                 continue
             write = writes.get(position)
             store_cost = costs.get(position, 0)
@@ -211,7 +216,7 @@ class WriteQueue:
         `cut_off` means that this member cannot get writes applied. Then the writes that their clients can safely resend
         to another member fail at once.
         """
-        if not self._raft.proposals.counts[RANGED]:
+        if not self._raft.proposals.counts[RANGED]:  # no ranged write is in flight, so the lane starts slowly again
             self._first_cost = 0.0
         if not self.waiting:
             return
