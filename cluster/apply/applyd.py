@@ -338,9 +338,11 @@ class Applyd:
     @property
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""
-        serves = self._auth.logins.exhausted or self._calls.scheduler.busy or self._calls.outbox.busy
-        works = self._lessor.busy or self._corruption.busy or self.space.sweeper.busy or self._reads.recovery.busy
-        return not (serves or works or self._backlog or self.space.reclaimer.busy)
+        has_client_work = self._auth.logins.exhausted or self._calls.scheduler.busy or self._calls.outbox.busy
+        has_own_work = (
+            self._lessor.busy or self._corruption.busy or self.space.sweeper.busy or self._reads.recovery.busy
+        )
+        return not (has_client_work or has_own_work or self._backlog or self.space.reclaimer.busy)
 
     @property
     def retry(self) -> bool:

@@ -62,8 +62,8 @@ def corrupt(hashes: Mapping[int, Hash], voters: int, learners: Collection[int] =
     compaction revisions are not comparable, so only those with the most frequent one count."""
     if not hashes:
         return []
-    point, _ = Counter(each.compacted for each in hashes.values()).most_common(1)[0]
-    comparable = {member: each.hash for member, each in hashes.items() if each.compacted == point}
+    usual_compacted, _ = Counter(each.compacted for each in hashes.values()).most_common(1)[0]
+    comparable = {member: each.hash for member, each in hashes.items() if each.compacted == usual_compacted}
     return _outvoted(comparable, voters, learners)
 
 
@@ -78,8 +78,8 @@ def corrupt_state(reports: Mapping[int, pb.HashCheck], voters: int, learners: Co
     others = {member: report for member, report in reports.items() if member not in wrong}
     for part in ("keys_hash", "leases_hash", "lease_index_hash", "sessions_hash"):
         # A checksum of 0 was not reported, and is not compared.
-        given = {member: getattr(report, part) for member, report in others.items() if getattr(report, part)}
-        wrong.update(_outvoted(given, voters, learners))
+        checksums = {member: getattr(report, part) for member, report in others.items() if getattr(report, part)}
+        wrong.update(_outvoted(checksums, voters, learners))
     return sorted(wrong)
 
 
@@ -122,7 +122,7 @@ class CorruptionCheck:
         self._reports: dict[int, pb.HashCheck] = {}
         self._steps: Steps[None] | None = None
         self._lease_sweeps = 0  # Keyspace.lease_sweeps, as last seen
-        self._earlier_versions_from = 0.0  # until this time, ignore the hashes of older releases
+        self._ignore_older_until = 0.0  # until this time, ignore the hashes of older releases
 
     @property
     def busy(self) -> bool:
@@ -217,18 +217,18 @@ class CorruptionCheck:
         )
         if pending or keyspace.lease_sweeps != self._lease_sweeps:
             self._lease_sweeps = keyspace.lease_sweeps
-            self._earlier_versions_from = self._clock() + SWEEP_SECONDS
+            self._ignore_older_until = self._clock() + SWEEP_SECONDS
 
     def _compare(self) -> None:
         """End the current check: compare the reports, and raise alarms."""
         reports = self._reports
         self._reports = {}
         self._note_sweeps()
-        all_versions = self._clock() >= self._earlier_versions_from
+        trusts_older_releases = self._clock() >= self._ignore_older_until
         hashes = {
             member: Hash(report.compact_revision, report.hash)
             for member, report in reports.items()
-            if report.entry or all_versions  # a report without `entry` comes from an older release
+            if report.entry or trusts_older_releases  # a report without `entry` comes from an older release
         }
         configuration = self._keyspace.membership.configuration
         voters = len(configuration.voters)

@@ -97,15 +97,17 @@ class Reporter:
         total = counts.fast_puts + counts.expired
         for count in counts.requests.values():
             total += count
-        each = seconds / max(total, 1)
+        seconds_each = seconds / max(total, 1)
         if counts.fast_puts:
-            self._put_seconds.add(each, counts.fast_puts, each * counts.fast_puts)
+            self._put_seconds.add(seconds_each, counts.fast_puts, seconds_each * counts.fast_puts)
         if counts.expired:  # etcd's leader revokes an expired lease
-            self._metrics.apply_seconds["LeaseRevoke", True].add(each, counts.expired, each * counts.expired)
+            self._metrics.apply_seconds["LeaseRevoke", True].add(
+                seconds_each, counts.expired, seconds_each * counts.expired
+            )
         for (kind, succeeded), count in counts.requests.items():
             name = _APPLIED.get(kind)
             if name is not None:
-                self._metrics.apply_seconds[name, succeeded].add(each, count, each * count)
+                self._metrics.apply_seconds[name, succeeded].add(seconds_each, count, seconds_each * count)
 
     def _count_leases(self, counts: RequestCounts) -> None:
         metrics = self._metrics
@@ -159,8 +161,8 @@ class Reporter:
         metrics.open_reads.set(self._open_reads())
         alarms = keyspace.alarms.with_local
         version = self._maintenance.cluster_version
-        same = alarms == self._alarms and version == self._version and keyspace.membership is self._membership
-        if same and self._raft.ticks % SLOW_TICKS != 1:
+        is_unchanged = alarms == self._alarms and version == self._version and keyspace.membership is self._membership
+        if is_unchanged and self._raft.ticks % SLOW_TICKS != 1:
             return
         self._alarms = alarms
         self._membership = keyspace.membership

@@ -52,9 +52,9 @@ def read(run_dir: str) -> list[Loaded]:
 
 def merged(files: Iterable[Loaded]) -> list[Loaded]:
     """Merge `files` into one entry for each path, with the earliest expiry and any error."""
-    found: dict[str, Loaded] = {}
-    for one in files:
-        other = found.get(one.path, one)
-        first = one if other.ends is None or (one.ends is not None and one.ends < other.ends) else other
-        found[one.path] = first._replace(error=other.error or one.error)
-    return [found[path] for path in sorted(found)]
+    by_path: dict[str, Loaded] = {}
+    for loaded in files:
+        seen = by_path.get(loaded.path, loaded)
+        earliest = loaded if seen.ends is None or (loaded.ends is not None and loaded.ends < seen.ends) else seen
+        by_path[loaded.path] = earliest._replace(error=seen.error or loaded.error)
+    return [by_path[path] for path in sorted(by_path)]

@@ -88,8 +88,8 @@ class MetricSet:
         try:
             fcntl.flock(fd, fcntl.LOCK_EX)  # another process must not truncate a file that this one has mapped
             # A new file, or one with another layout, is reset to zeros.
-            known = os.pread(fd, 8, 0) == self._signature() and os.fstat(fd).st_size == size
-            if not known:
+            has_same_layout = os.pread(fd, 8, 0) == self._signature() and os.fstat(fd).st_size == size
+            if not has_same_layout:
                 os.ftruncate(fd, 0)
                 os.ftruncate(fd, size)
                 os.posix_fallocate(fd, 0, size)

@@ -216,14 +216,16 @@ class RaftClient:
         This wakes raft, so unchanged values are sent only every REPORT_TICKS, or if raft is silent: it may have
         restarted, and then responds that the session is unknown.
         """
-        now = (self._keyspace.applied[0], durable, is_impaired)
+        values = (self._keyspace.applied[0], durable, is_impaired)
         raft_is_silent = self.ticks - self._last_status_tick > 1
-        if now != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
-            self._reported = now
+        if values != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
+            self._reported = values
             self._reported_at = self.ticks
             has_old_members = self.features.others_level() < SESSIONS
             is_upgraded = self._keyspace.state.format > formats.STORE
-            self.send(Applied(self.session, now[0], durable, int(has_old_members), int(is_upgraded), int(is_impaired)))
+            self.send(
+                Applied(self.session, values[0], durable, int(has_old_members), int(is_upgraded), int(is_impaired))
+            )
 
     def propose(self, method: int, request: Protobuf, *, once: bool = False) -> int:
         """Propose a request that no client waits for, and return the number of its batch.

@@ -109,10 +109,10 @@ class RangeStreams:
 
     def _open(self, caller: Caller, payload: bytes) -> None:
         request = methods.parse(Method.RANGE, payload)
-        default = request.sort_order == pb.RangeRequest.NONE or (
+        has_default_order = request.sort_order == pb.RangeRequest.NONE or (
             request.sort_target == pb.RangeRequest.KEY and request.sort_order == pb.RangeRequest.ASCEND
         )
-        if not default:
+        if not has_default_order:
             raise errors.Unimplemented("RangeStream does not support custom sort orders")
         if (
             request.min_mod_revision

@@ -82,8 +82,8 @@ class StoreRepair:
         self._note = damage.read_note(store)
         # A damaged store that was set aside is kept until its replacement has flushed at least as much.
         if exists(damage.aside(store)):
-            lost = damage.read_note(damage.aside(store))
-            self._rebuilt_at = max(lost.flushed if lost else 0, 1)
+            aside_note = damage.read_note(damage.aside(store))
+            self._rebuilt_at = max(aside_note.flushed if aside_note else 0, 1)
         else:
             self._remove_aside()
         if damage.withdraw_if_intact(store):

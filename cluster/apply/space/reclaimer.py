@@ -205,8 +205,8 @@ class Reclaimer:
         old = self._ages.sample(now, newest)
         if young_goal is not None:
             return policy.decide(size, young_goal, quota, resume, savings, old, newest)
-        expired = self._kept_ages.sample(now, newest)  # the newest revision that is older than KEEP_SECONDS
-        decision = policy.decide(size, int(policy.GOAL * quota), quota, None, savings, expired, newest)
+        beyond_keep = self._kept_ages.sample(now, newest)  # the newest revision that is older than KEEP_SECONDS
+        decision = policy.decide(size, int(policy.GOAL * quota), quota, None, savings, beyond_keep, newest)
         if decision.action is Action.WAIT and savings.counted < old:  # a burst must not have to wait for the count
             return Decision(Action.COUNT, old)
         return decision

@@ -119,7 +119,7 @@ class Sweeper:
         # This step's size, as a fraction of a whole one: what fits into STEP_SECONDS, or what the new changes need.
         share = self._keyspace.sweep_share = min(1.0, max(self._share, self._changes / CHANGES_MAX))
         began = self._clock()
-        cost = self._cost_clock()
+        cost_began = self._cost_clock()
         try:
             self.sweeping = self._keyspace.sweep()
         except StoreDamaged as damage:  # the next compaction or large deletion tries this step again
@@ -131,5 +131,5 @@ class Sweeper:
         now = self._clock()
         self._on_step(began, now)
         # Scale the next step so that it takes STEP_SECONDS, but at most double it.
-        self._share = max(SHARE_MIN, share * STEP_SECONDS / max(self._cost_clock() - cost, STEP_SECONDS / 2))
+        self._share = max(SHARE_MIN, share * STEP_SECONDS / max(self._cost_clock() - cost_began, STEP_SECONDS / 2))
         self._next = now + PAUSE * (now - began) if self._served else now
