@@ -97,6 +97,7 @@ class CallTracker:
         counts = [(clients[number], connection, slot, calls) for number, connection, slot, calls in rows]
         uncounted = tracker.uncounted
         lib.tracker_clear_counts(tracker)
+        # Slow calls that have not been taken yet may still refer to a closed connection.
         while self._closed and not tracker.slow_count:
             del clients[self._closed.pop()]
         return counts, uncounted

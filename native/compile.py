@@ -429,6 +429,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _outdated(sources: str) -> list[Path]:
+    """The builds that were made from other sources than those with the checksum `sources`."""
     return [stamp.parent for stamp in BUILDS.glob("*/inputs") if sources not in stamp.read_text()]
 
 
@@ -457,6 +458,7 @@ def make(build: Path, made_from: str) -> int:
     if result.returncode:
         print(result.stdout, file=sys.stderr)
         return 1
+    # Assemble the build under a temporary name, so that no process sees an incomplete one.
     new = BUILDS / "new"
     shutil.rmtree(new, ignore_errors=True)
     libraries = {f"{name}__mypyc" for name in MODULES}

@@ -237,7 +237,8 @@ class Edge:
             raise _error("listening")
 
     def adopt(self, socket: int, *, tls: bool = False) -> None:
-        """Take over a connected stream socket. The edge then owns it. Raises OSError."""
+        """Take over a connected stream socket, on which the client must use TLS if `tls` is set. The edge then owns the
+        socket. Raises OSError."""
         if lib.edge_adopt(self._edge, socket, tls):
             raise _error("edge")
 
@@ -258,7 +259,8 @@ class Edge:
         """Read PEM files for new connections; with `ca`, clients must present a certificate. Raises TlsError.
 
         From then on the edge reads them again when they change. If they are unusable, it keeps the old ones, counts the
-        failure (`stats()`) and reports it in `tls_error`. The other arguments: see native/src/tls/tls_files.h.
+        failure (`stats()`) and reports it in `tls_error`. With `names_users`, which needs `ca`, the common name of a
+        client's certificate is its user. native/src/tls/tls_files.h describes the other arguments.
         """
         files = {"certificate": certificate, "key": key, "ca": ca, "crl": crl}
         texts = files | {"hosts": hosts, "name": name, "ciphers": ciphers}

@@ -70,6 +70,7 @@ class FastPath:
         scanner = self.scanner
         positions = self._positions if scanner.count <= _POSITIONS else ffi.new("uint64_t[]", scanner.count)
         found: int = _keys(self._cache, changed, batch, scanner.out, scanner.count, positions)
+        # C returns two offsets into the batch for each key: where it begins, and where it ends.
         indexes: list[int] = _unpack(positions, found) if found else []
         return [batch[indexes[i] : indexes[i + 1]] for i in range(0, found, 2)]
 

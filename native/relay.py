@@ -26,6 +26,8 @@ class Relay:
 
     def __init__(self, front: Edge, poller: Poller, edge: int, apply: int, watch: int, few: int) -> None:
         self._used = front, poller  # they must outlive the C struct
+        # The poller is another cffi module, with types of its own, so its functions and its struct are passed as
+        # untyped addresses.
         functions = (_poller.ffi.addressof(_poller.lib, f"poller_{name}") for name in ("wait", "take", "send"))
         addresses = (ffi.cast("void *", int(_poller.ffi.cast("uintptr_t", one))) for one in functions)
         pointer = ffi.cast("void *", int(_poller.ffi.cast("uintptr_t", poller.pointer)))

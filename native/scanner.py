@@ -50,6 +50,7 @@ class Scanner:
                 self.others = self._others[0]
                 self._numbers = None
                 return True
+            # -1 means that the batch is malformed, and -2 that the array is too small.
             if found == -1 or self._capacity >= self._capacity_max:
                 return False
             self._capacity *= 2

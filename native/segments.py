@@ -217,6 +217,7 @@ def walk(directory: Path, ids: tuple[int, int] | None = None) -> Iterator[Segmen
         return
     headers = {sequence: reader.header(directory / segment_name(sequence), sequence, ids) for sequence in present}
     newest = present[-1]
+    # The newest segment records the oldest one that is needed. If it is damaged, check all that are present.
     last = reader.scan(directory, headers[newest], 0)
     oldest = last.oldest if isinstance(last, Segment) else present[0]
     before: Segment | None = None
@@ -229,6 +230,7 @@ def walk(directory: Path, ids: tuple[int, int] | None = None) -> Iterator[Segmen
             continue
         segment = last
         if sequence != newest:
+            # The next segment's header records where this one must end.
             after = headers.get(sequence + 1)
             segment = reader.scan(directory, header, after.prev_end if isinstance(after, Header) else 0)
         if isinstance(segment, Segment) and before is not None:

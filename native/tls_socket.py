@@ -86,6 +86,7 @@ class TlsSocket(socket.socket):
         result = lib.tls_socket_origin(self._tls, address.encode())
         is_good = result == lib.TLS_ORIGIN_GOOD
         if result >= 0:
+            # The verdict is not known yet. `result` is a pipe, on which it arrives as one byte.
             with open(result, "rb", buffering=0) as pipe:
                 poll = select.poll()
                 poll.register(pipe, select.POLLIN)

@@ -59,7 +59,11 @@ class JoinResponse(NamedTuple):
 
 def join(config: NodeConfig) -> NodeConfig:
     """Query the cluster, and return the configuration with the ids that it has assigned.
-    Raises CannotJoin or NoResponse."""
+
+    Raises NoResponse if no member responds in time. A member list that differs from --initial-cluster may be outdated,
+    so the query goes on for MISMATCH_SECONDS. The last difference is then raised: as CannotJoin, or as NoResponse if a
+    name did not resolve.
+    """
     others = _peer_addresses(config)
     if not others:
         raise CannotJoin("--initial-cluster-state existing: --initial-cluster must name the cluster's members, too")
@@ -193,6 +197,7 @@ def _match(config: NodeConfig, members: Mapping[int, set[str]]) -> dict[int, Mem
     """Match each of the cluster's `members` (addresses by ID) to its entry in --initial-cluster, and return the entries
     by ID. Addresses match if they are equal, or resolve to the same ones. If the two lists differ, raises CannotJoin,
     or NoResponse if a name did not resolve."""
+    # Match equal addresses first, so that only the remaining entries need their names resolved.
     written = {frozenset(entry.addresses): entry for entry in config.members}
     matched = {id: written.pop(frozenset(urls)) for id, urls in members.items() if frozenset(urls) in written}
     differences = []

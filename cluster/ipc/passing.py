@@ -113,6 +113,7 @@ class Passer:
         return True
 
     def tick(self) -> None:
+        """End the passed connections that the watch process has not taken within WAIT_SECONDS."""
         if not self._waiting:
             return
         now = self._clock()  # before the receipts, so that a pause of this process ends no connection
@@ -122,6 +123,8 @@ class Passer:
             self._overdue += 1
 
     def _read_receipts(self) -> None:
+        """Read the watch process's receipts, one byte for each connection that it has taken, and close this process's
+        descriptors of those connections. Close the link if it has ended."""
         while self._link is not None:
             try:
                 taken = len(self._link.recv(WAITING_MAX))
@@ -131,6 +134,7 @@ class Passer:
                 taken = 0
             if not taken:
                 self.close()
+            # Receipts come in order, so the first ones are for the overdue connections, which are closed already.
             overdue = min(taken, self._overdue)
             self._overdue -= overdue
             for _ in range(taken - overdue):

@@ -89,6 +89,9 @@ def is_own_cluster(config: NodeConfig, sighting: Sighting) -> bool:
 
 
 def relation(config: NodeConfig, sighting: Sighting) -> Relation:
+    """The relation of the sighted cluster to this node. The first evidence that is available decides: an ID that the
+    node derives from its settings; the addresses, if the node has no token; the tokens that the cluster has sent; or
+    else the token that its members' IDs imply."""
     if _has_listed_id(config, sighting):
         return Relation.OWN
     if not has_token(config):

@@ -126,8 +126,9 @@ def _tls(url: str, tls: PeerTls, certificate: str, key: str) -> TlsConfig | None
 def peer_listener(
     urls: str | Sequence[str], tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK, *, reuse_port: bool = False
 ) -> Router:
-    """The socket of the peer port, which listens at one or several addresses, with or without TLS. Raises OSError if an
-    address is in use."""
+    """The socket of the peer port, which listens at one or several addresses, with or without TLS. `reuse_port` sets
+    SO_REUSEPORT. Raises OSError if an address is in use."""
+    # The Router expects the addresses without TLS first. So the last address has TLS if any has.
     urls = sorted([urls] if isinstance(urls, str) else urls, key=listeners.encrypted)
     tls_config = _tls(urls[-1], tls, tls.certificate, tls.key)
     return Router(

@@ -79,6 +79,8 @@ class Subscribers:
             kind = request.bytes[:1]
             topic = request.bytes[1:]
             if kind not in (b"\0", b"\1"):
+                # This is neither an unsubscribe (0) nor a subscribe (1). libzmq now attributes the following requests
+                # to the wrong connections, so this call passes no more of them to the socket.
                 in_step = False
             elif kind == b"\1":
                 if topic not in topics:
@@ -94,6 +96,7 @@ class Subscribers:
             else:
                 if in_step:
                     self._socket.setsockopt(zmq.UNSUBSCRIBE, topic)
+                # A connection has ended since it asked for this topic, so the grant may have gone to a new connection.
                 if topic in granted and not _address(request):
                     exposed.add(topic)
                 left = self._counts.get(topic, 0) - 1

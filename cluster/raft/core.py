@@ -146,6 +146,7 @@ class Raft(ReadIndexes):
         return bool(
             out.messages
             or self.writes.due(self.term, self.vote)
+            # A leader opens no round for reads until it has committed an entry of its term.
             or (self._reads.waiting and (not self._leading or self._committed_in_term()))
             or (self._leading and self._leading.due)
             or out.reads
@@ -196,7 +197,12 @@ class Raft(ReadIndexes):
         self._handlers[message.type](message)
 
     def tick(self) -> None:
-        """Advance the logical clock by one tick."""
+        """Advance the logical clock by one tick, and fail the forwarded reads that have timed out.
+
+        A member that does not lead campaigns if its election timeout has passed. A leader sends its periodic
+        heartbeats. Once per election timeout it also abandons a pending transfer, and steps down unless a majority has
+        been active.
+        """
         self._ticks += 1
         self._elapsed += 1
         self._out.failed_reads += self._reads.expire(self._ticks)
@@ -478,6 +484,8 @@ class Raft(ReadIndexes):
         self._on_commit(message)
         leader = message.sender
         context = message.context
+        # `force` asks for a report of what is on this member's disk. While a restore is being written, the log in
+        # memory does not show that.
         if message.force and not self.writes.is_restoring:
             self._send(Message(MessageType.REPORT, leader, self.id, self.term, self._reported(), context=context))
         else:
@@ -527,6 +535,7 @@ class Raft(ReadIndexes):
         campaigning. A leader that remains checks its commits and reads again, against the new majority."""
         writes = self.writes
         configurations = self.log.configurations
+        # Keep the store from applying the change until the commit index on disk covers it (`applicable`).
         writes.unproven_change = min(writes.unproven_change, configurations.next)
         self.configuration = configurations.commit(self._effective_up_to())
         self.voters = self._voters()
@@ -624,6 +633,8 @@ class Raft(ReadIndexes):
             leading.finish_transfer()
 
     def _advance_commit(self, leading: Leadership) -> None:
+        """Commit up to the highest entry that a majority has on disk, if it is of this term. Then end a joint
+        configuration, and finish the reads that waited for the commit."""
         index = self._durable_at_majority(leading)
         if index > self.log.committed and self._may_commit_by_counting(index):
             leading.committed(index)

@@ -200,8 +200,11 @@ class Elections:
     # Votes
 
     def _on_vote(self, m: Message) -> None:
+        """Grant or refuse a request for a vote or a pre-vote. A granted vote is sent only once it is durable, and a
+        pre-vote is not stored. A candidate that may not know that a membership change is committed is first sent the
+        commit index."""
         granted = self._may_vote(m) and self._is_up_to_date(m)
-        if self._hurry and self._prevails(m):
+        if self._hurry and self._prevails(m):  # after a leader's crash, rank decides between two pre-candidates
             granted = False
         if self._may_lack_change(m, granted):
             self._send_committed(m)
@@ -252,6 +255,8 @@ class Elections:
         """Whether the candidate that sent `m` may have the newest membership change in its log without knowing that it
         is committed. The candidate would then count removed voters, which may be gone, and could never win. `granted`
         says whether this member grants the request."""
+        # A removed member can have a longer log than the candidate, and would then refuse it again and again. A voter
+        # informs every pre-candidate whose log reaches the change.
         if self.id not in self.voters:
             return not granted
         return m.type is MessageType.PRE_VOTE and 0 < self.log.configurations.since <= m.index
@@ -268,11 +273,15 @@ class Elections:
         if m.type is MessageType.VOTE_REPLY:
             asked = self.role is Role.CANDIDATE
         else:
+            # A grant carries the term that was asked for, so one with another term belongs to an earlier campaign.
             asked = self.role is Role.PRE_CANDIDATE and (m.reject or m.term == self.term + 1)
         if asked:
             self._record_vote(m.sender, not m.reject)
 
     def _record_vote(self, voter: int, granted: bool) -> None:
+        """Count a voter's first response, and act if the outcome is decided. A won pre-vote starts the election, and a
+        won election makes this member the leader. It becomes a follower if it has lost, or has become ineligible
+        meanwhile."""
         self._votes.setdefault(voter, granted)
         vote_result = self._election_outcome()
         if vote_result is VoteResult.LOST:

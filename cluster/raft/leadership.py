@@ -263,8 +263,11 @@ class Leadership:
 
     def _on_reject(self, peer: int, progress: Progress, m: Message) -> None:
         """Handle a member's rejection of an append: move its `next` back to where the two logs may agree, but not
-        before the beginning of the leader's log. If it has rejected an append at that beginning, request a snapshot for
-        it. If that rejection was stale, the append that follows the next heartbeat will show it."""
+        before the beginning of the leader's log.
+
+        If the member has rejected a probe at that beginning, request a snapshot for it instead. That rejection may be
+        stale. The member then accepts the empty append that follows the next heartbeat, and replication resumes.
+        """
         released = self._log.first_index - 1
         if progress.state is not ProgressState.REPLICATE and m.index == progress.next - 1 == released:
             progress.become_snapshot()
@@ -304,10 +307,12 @@ class Leadership:
         progress = self._progress.get(m.sender)
         if progress is None:
             return
+        # A release before 0.7.0 returns the request for a REPORT unread, and cannot take offers.
         if m.force:
             self.offers.on_old_member(m.sender)
         progress.recent_active = True
         progress.silent_ticks = 0
+        # Check for lost appends only once per periodic heartbeat: reads cause many additional heartbeats.
         if not progress.heartbeat_acknowledged:
             progress.heartbeat_acknowledged = True
             progress.suspect_loss(self._log.last_index)
@@ -330,6 +335,7 @@ class Leadership:
         overdue. The leader makes no offers while a voter has this mark. The mark lasts for an election timeout, because
         offers that resumed sooner would bring the backlog back."""
         if progress.read_round:
+            # The heartbeats that still await a response measure the round trip, in heartbeat intervals.
             unanswered = len([round for round, _ in self._heartbeats if round > progress.read_round])
             distance = progress.distance_heartbeats or float(unanswered)
             progress.distance_heartbeats = distance + max(-DISTANCE_STEP, min(DISTANCE_STEP, unanswered - distance))
@@ -377,6 +383,8 @@ class Leadership:
         commit = min(progress.match, self._log.committed)
         progress.sent_commit = max(progress.sent_commit, commit)
         heartbeat = Message(MessageType.HEARTBEAT, peer, self._id, self._term, commit=commit, context=round)
+        # Ask for a REPORT of the member's disk: only members that report get offers, and reads wait for the reports
+        # while an offer is open.
         heartbeat.force = bool(self.offers.near) or self.has_open_offer
         self._send(heartbeat)
 
@@ -395,6 +403,8 @@ class Leadership:
                 self._replicate(peer, progress)
 
     def _is_due(self, progress: Progress) -> bool:
+        """Whether `_replicate` has something to send to the member: a probe, if none awaits a response; or, once the
+        logs agree, an append that detects a loss, new entries that fit into its window, or a new commit index."""
         log = self._log
         if progress.state is not ProgressState.REPLICATE:
             return not progress.paused

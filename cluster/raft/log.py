@@ -149,6 +149,7 @@ class Log:
         if index <= self._prev_index:
             return index
         index = min(index, self.last_index)
+        # Skip back over the entries whose term is above `term`: they begin with the run after this one.
         run = bisect_right(self._run_term, term) - 1
         if run + 1 < len(self._run_first):
             index = min(index, self._run_first[run + 1] - 1)
@@ -171,6 +172,7 @@ class Log:
             assert entries[-1].index <= stored_last, (entries[-1].index, stored_last)
             if entries[-1].index < stored_last or stored_last == last:
                 return entries
+            # The entries from the disk reach up to the tail, so continue in memory.
             size = sum(map(entry_bytes, entries))
             first = tail_first
         for entry in self._tail[first - tail_first : last + 1 - tail_first]:
@@ -250,6 +252,7 @@ class Log:
         self._prev_index, self._prev_term = index, self.term(index)
         gone = bisect_right(self._run_first, index)  # the last of these runs may continue after `index`
         later = self._run_first[gone] if gone < len(self._run_first) else self.last_index + 1
+        # If the run that contains `index` does continue, keep it, and let it begin at the new first entry.
         if gone and later > index + 1:
             gone -= 1
             self._run_first[gone] = index + 1

@@ -148,8 +148,8 @@ def simple(configuration: Configuration, changes: Sequence[Change]) -> Configura
 
 
 def enter_joint(configuration: Configuration, changes: Sequence[Change], *, auto_leave: bool) -> Configuration:
-    """The joint configuration that makes these changes. The current voters become the outgoing ones.
-    Raises ChangeRefused."""
+    """The joint configuration that makes these changes. The current voters become the outgoing ones. With `auto_leave`,
+    the leader ends the joint configuration by itself once it is committed. Raises ChangeRefused."""
     if configuration.outgoing:
         raise ChangeRefused("the configuration is joint")
     if not configuration.voters:

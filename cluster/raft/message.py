@@ -268,6 +268,7 @@ def _decode(head: bytes, data: bytes) -> Message:
         raise MalformedMessage(f"{type.name} from {sender} to {to}")
     if not 0 < term < NUMBER_MAX:
         raise MalformedMessage(f"{type.name} of term {term}")
+    # The optional numbers are taken from the end, in the reverse of their order in the head.
     context = numbers.pop() if layout.fields & _CONTEXT else 0
     if layout.is_heartbeat and context >= _FORCE_IN_CONTEXT:
         flags |= _FORCE

@@ -71,4 +71,5 @@ class Voters:
         if self._outgoing is None:
             return vote_result
         other = self._outgoing.vote_result(votes)
+        # A joint vote is won if both sets have voted yes, and lost if either has refused.
         return other if vote_result is VoteResult.WON or other is VoteResult.LOST else vote_result

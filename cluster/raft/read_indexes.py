@@ -83,6 +83,8 @@ class ReadIndexes(Elections):
             self._confirm_reads(leading)  # a single voter is a majority
 
     def _confirm_reads(self, leading: Leadership) -> None:
+        """Finish the reads whose round a majority has confirmed, unless they still wait for an open offer. This
+        member's own go into `Ready.reads`, and the others' are sent to their members."""
         if not self._reads.has_rounds:
             return
         committed = self.log.committed

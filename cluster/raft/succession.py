@@ -54,6 +54,9 @@ class Succession:
         """The other members that have reported that they can't lead."""
 
     def tick(self, voters: Mapping[int, Progress]) -> None:
+        """Advance the time, and count for each voter how long it has been silent and how long it has been steady. A
+        voter is steady if it is active, has reported no problem, and has the entries that were committed an election
+        timeout ago."""
         self._ticks += 1
         self._commits.appendleft(self._log.committed)
         for id, progress in voters.items():
@@ -128,5 +131,7 @@ class Succession:
         return is_close and self._responds(progress) and id not in self.unable
 
     def _keeps_up(self, progress: Progress) -> bool:
+        """Whether the member is sent new entries at once, and has those that were committed about PROMPT_HEARTBEATS
+        heartbeats ago."""
         due = self._commits[min(self._prompt_ticks, len(self._commits)) - 1]
         return progress.state is ProgressState.REPLICATE and not progress.inflight.full and progress.match >= due

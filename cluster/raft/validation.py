@@ -40,6 +40,7 @@ def validate_message(raft: Raft, m: Message) -> str:
             return f"it assumes that this member has entry {m.commit}, but its log ends at {raft.log.last_index}"
     elif type not in (MessageType.APPEND, MessageType.OFFER, MessageType.TIMEOUT_NOW):
         return _validate_in_current_term(raft, m) if m.term == raft.term else ""
+    # Only the types that a leader sends get here, and a term has one leader.
     if m.term == raft.term and raft.leader not in (0, m.sender):
         return f"it claims to lead term {m.term}, which {raft.leader:x} leads"
     return ""

@@ -151,6 +151,7 @@ def _serve(process: Process, node: NodeConfig, opened: OpenedLog, link: RaftLink
     except LogLost as lost:
         return _refuse(process, opened.records, lost)
     except MembersFound as found_members:
+        # Exit without an error. The next raft process reads the membership from the store, which has caught up.
         logger.info(str(found_members))
     except MemberRemoved as removed:
         return process.fatal(Exit.REMOVED, str(removed))

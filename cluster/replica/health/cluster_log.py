@@ -46,6 +46,7 @@ class ClusterLog:
 
     def peers(self, urls: Mapping[int, str], reachable: Mapping[int, bool], tick: int) -> None:
         """Log the peers whose reachability has changed. `tick` counts from the start of this process."""
+        # Note since when each peer has been a member, so that a new one gets `reach_ticks` for its first message.
         known = dict.fromkeys(urls, 0) if self._known_since is None else self._known_since
         self._known_since = known = {peer: known.get(peer, tick) for peer in urls}
         self._lost = {peer: None for peer in self._lost if peer in urls}

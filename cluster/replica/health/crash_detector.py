@@ -37,6 +37,8 @@ class CrashDetector:
     def __init__(self, core: Raft) -> None:
         self._core = core
         self._refusals: dict[int, int] = {}  # since the leader's last message, for each member whose connection failed
+        # The term that this member may have led before its restart, or 0: it has voted for itself in that term, and has
+        # an entry of it.
         self._led_term = core.term if core.vote == core.id and core.log.last_term == core.term else 0
 
     def on_message(self, m: Message) -> None:

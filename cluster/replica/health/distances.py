@@ -43,6 +43,8 @@ class Distances:
         self._heartbeats.appendleft(_Heartbeat(core.read_round, self._clock(), {}))
 
     def on_response(self, member: int, round: int) -> None:
+        """Record the round trip of a member's first response to the periodic heartbeat of `round`. The rounds that
+        reads have opened are not timed."""
         for heartbeat in self._heartbeats:
             if heartbeat.round <= round:
                 if heartbeat.round == round and member not in heartbeat.round_trips:

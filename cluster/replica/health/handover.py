@@ -106,8 +106,10 @@ class Handover:
         if core.role is not Role.LEADER:
             return 0
         if self.problem and not core.eligible:
+            # This member cannot lead at all, so even an unhealthy successor will do.
             successor = core.best_successor()
         elif self.problem or self.is_stopping:
+            # This member can still lead, so it hands over only to a voter that can take over at once.
             voters = {id: progress for id, progress in core.other_voters().items() if id not in self._former_leaders}
             successor = self._succession.ready(voters, core.transferee)
         elif core.transferee:

@@ -111,6 +111,7 @@ class LeaderContact:
             return 0
         self._responded_at[core.id] = self._now
         self._leader_commit = 0
+        # The leader's last contact is the latest tick at or after which a majority, itself included, has responded.
         self._contact_at = max(self._contact_at, core.voters.quorum_value(self._responded_at))
         silence = self._now - self._contact_at
         return silence if silence >= SILENCE_TICKS else 0

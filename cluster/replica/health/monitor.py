@@ -171,6 +171,7 @@ class Health:
             full=int(self._reporter.full),
             # Alone only if neither another member nor a node with --auto-join can request a membership change.
             alone=int(core.alone and not self._peers.urls and not self._identity.accepts_applicants),
+            # An apply process that is silent beyond its reporting interval counts as out of touch, too.
             out_of_touch=max(self._contact.out_of_touch, vitals.silent_ticks - REPORT_TICKS),
             is_voter=int(core.id in self._peers.newest.voters),
             is_learner=int(core.id in self._peers.newest.learners),

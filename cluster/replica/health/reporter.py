@@ -101,6 +101,7 @@ class RaftReporter:
         self._commit_times.record(commit, seconds)
         for peer_id, is_reachable in reachable.items():
             is_active = is_reachable and peer_id not in stuck_peers
+            # Count a disconnection if the peer was active at the last tick, and is no longer.
             metrics.peer_disconnected[peer_id].add(metrics.peer_active[peer_id].value > is_active)
             metrics.peer_active[peer_id].set(is_active)
             lag = self._lag(peer_id, durable(peer_id))

@@ -45,6 +45,7 @@ class ClusterTokens:
     def learn(self, data: bytes) -> bytes:
         """Add the tokens in a peer's encoded membership to the known ones, and store the set if it has grown. Returns
         the membership without the tokens. Raises UnusableDataDir."""
+        # A peer that sends exactly the known tokens needs no decoding.
         if self.field and data.endswith(self.field):
             return data.removesuffix(self.field)
         text = pb.Membership.FromString(decode(data, joins=True)[1]).tokens

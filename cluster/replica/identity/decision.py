@@ -94,6 +94,7 @@ class Decision(NamedTuple):
 
 def decide(evidence: Evidence, settings: Settings) -> Decision:
     """What the member does now. The first rule that applies wins."""
+    # With --auto-join, a member that cannot keep its ID applies for a new one, instead of refusing to run.
     if settings.auto_join and not evidence.is_admitted:
         if needs_new_id(evidence, settings):
             return Decision(Action.APPLY, Reason.BARRED if evidence.is_barred else Reason.EXPECTS_CLUSTER)
@@ -148,6 +149,9 @@ def _refusal(evidence: Evidence) -> Decision | None:
 
 
 def _join(evidence: Evidence, settings: Settings) -> Decision:
+    """The decision of an empty member that has found a peer with data: join once enough peers have recorded its log,
+    and wait until then. For a founder with --auto-join, every peer must have responded, unless more than half of the
+    peers have responded that they have data."""
     if _counts_on_no_silent_peer(settings):
         is_recorded = not evidence.silent or len(evidence.started) > len(evidence.peers) // 2
     else:
@@ -173,6 +177,8 @@ def _is_recorded_by_enough_voters(evidence: Evidence) -> bool:
 
 
 def _found(evidence: Evidence, settings: Settings) -> Decision:
+    """The decision of an empty member none of whose responding peers has data: found a cluster, or wait for the first
+    reason that forbids it."""
     if not settings.may_found:
         return _wait(Reason.EXPECTS_CLUSTER)
     if evidence.cluster_exists or evidence.has_heard_of_change:
@@ -180,6 +186,7 @@ def _found(evidence: Evidence, settings: Settings) -> Decision:
     obstacle = cluster_in_the_way(evidence, settings)
     if obstacle is not None:
         return _wait(obstacle)
+    # Each peer that has responded explains one connection at the peer port. Any other may be a running cluster's.
     unexplained = evidence.connections - (len(evidence.peers) - len(evidence.silent))
     if not has_listened(settings, evidence.ticks, unexplained):
         return _wait(Reason.LISTENING)
@@ -189,6 +196,9 @@ def _found(evidence: Evidence, settings: Settings) -> Decision:
 
 
 def _has_enough_founders(evidence: Evidence, settings: Settings) -> bool:
+    """Whether enough empty peers have responded to found a cluster. With --auto-join, all must have. Otherwise more
+    than half of the other voters suffice, and so does a bare majority of all members that has waited for
+    `patience_ticks`."""
     if _counts_on_no_silent_peer(settings):
         return not evidence.silent
     has_waited = evidence.has_empty_majority and evidence.empty_majority_ticks >= settings.patience_ticks

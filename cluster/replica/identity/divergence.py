@@ -26,7 +26,9 @@ def is_foreign(core: Raft, store: KnownMembership, received: KnownMembership) ->
     docstring. `store` is the membership in this member's store, and the core's log must have all later changes."""
     configurations = core.log.configurations
     if received.base <= store.base:
+        # The store has reached that index, so it must know all of the members. A first membership is not judged.
         return received.base > 0 and bool(received.ids - store.ids)
+    # The log has a committed change at or after that index, which the store has yet to apply.
     if received.base <= configurations.since:
         return False
     is_only_voter = [*core.voters] == [core.id] and configurations.next == NEVER
@@ -36,5 +38,7 @@ def is_foreign(core: Raft, store: KnownMembership, received: KnownMembership) ->
 def proves_lost_log(core: Raft, store: KnownMembership, received: KnownMembership) -> bool:
     """Whether the foreign membership `received` shows that this member had a log which it has lost."""
     knows_its_removals = store.base >= core.log.configurations.since
+    # Having removed one of that cluster's members marks the survivor of --force-new-cluster. While the store lacks the
+    # newest committed change, such a removal cannot be ruled out.
     was_forced = not knows_its_removals or not received.ids.isdisjoint(store.removed)
     return core.id in received.urls and bool(received.ids - store.ids) and not was_forced

@@ -82,6 +82,7 @@ class KnownClusters:
         return True
 
     def _forget_surplus(self) -> None:
+        """Beyond CONTACTS_MAX, forget one contact: the oldest with a foreign cluster, or else the oldest of all."""
         if len(self._contacts) > CONTACTS_MAX:
             history_id, token = min(
                 self._contacts, key=lambda key: self._contacts[key].relation is not Relation.FOREIGN

@@ -119,6 +119,8 @@ class Lookout:
         return False
 
     def _record_other(self, sighting: Sighting) -> None:
+        """Record that a member of another cluster runs now, and its URLs if the sighting has them. If it has called
+        this node, and this node has a token, it will be asked for its own token."""
         sender = sighting.sender
         now = self._evidence.ticks
         self._evidence.other_sighted_at = now

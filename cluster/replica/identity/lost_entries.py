@@ -62,8 +62,11 @@ class LostEntries:
         if is_append:
             if not self._lacks(m.index, m.log_term):
                 return m
+            # A mismatch alone is normal, and the core rejects the append. Remember it, in case a heartbeat commits it.
             self._mismatch = (m.index, m.log_term)
             return sign_of_life(m) if self._assumed else m
+        # A heartbeat or COMMIT commits only entries that this member has acknowledged. So entries are lost if its
+        # commit index is beyond the log, or covers the leader's entry that the log still lacks.
         index, term = self._mismatch
         is_unverified = m.commit > core.agreed_index(m.term)
         if m.commit > core.log.last_index or (is_unverified and index <= m.commit and self._lacks(index, term)):

@@ -89,6 +89,8 @@ class MemberExchange:
             self._implausible.warn(f"ignored member {sender:x}: its membership of entry {base} is of another history")
 
     def notify_removed(self, member: int) -> None:
+        """Tell a removed member of its removal, and first whether --force-new-cluster was the cause. Nothing is sent if
+        this member's store lacks the newest membership, or this member was removed itself."""
         peers = self._peers
         if peers.up_to_date and not peers.was_removed:
             if member in peers.newest.forced_ms:

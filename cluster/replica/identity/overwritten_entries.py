@@ -60,6 +60,7 @@ class OverwrittenEntries:
         index = m.index + count
         term = m.entries[count - 1].term if count else m.log_term
         released = log.first_index - 1
+        # A compacted entry's term is unknown, but cannot be above that of the last compacted one.
         agrees = term <= log.term(released) if index < released else term == log.term(index)
         return 0 if agrees else index
 

@@ -129,6 +129,8 @@ class Participation:
         return decision
 
     def _error(self, refusal: Decision) -> LogLost:
+        """The error that explains a refusal to the operator. Its reason is OTHER_LOG, HAS_GROWN, OLD_COPY or, last,
+        DISPLACED."""
         evidence = self._evidence
         witness = refusal.witness
         if refusal.reason is Reason.OTHER_LOG:
@@ -223,6 +225,7 @@ class Participation:
         if not self._is_log_checked:  # this member's log may be the wrong one, so its verdict would be worthless
             return
         recorded = self._peer_logs.record(sender, log_id)
+        # The disk is full, so the ID is not recorded. The peer will repeat its introduction.
         if recorded is None:
             return
         if recorded != log_id:
@@ -248,9 +251,12 @@ class Participation:
         response = Response(verdict, lost_entry, is_from_unknown_peer=sender not in self._peers.store.ids)
         self._evidence.responses[sender] = response
         decision = self._decide()
+        # With --auto-join, the applicant handles the objection at the next tick, by asking for a new ID.
         if response.objects and decision.action is Action.APPLY:
             return
         self.unconfirmed.discard(sender)
+        # A member that has data can keep running despite an objection, because stopping would not bring the lost log
+        # back (decision.py).
         if response.objects:
             self._logger.error(
                 f"member {self._core.id:x} has already been bootstrapped: member {sender:x} knows another log of it. "
@@ -298,6 +304,7 @@ class Participation:
         empty: until the admission, and for a single founder until its first campaign."""
         if self._lookout is None or not self._is_empty or (self.participates and self._evidence.peers):
             return
+        # Only this node's own cluster displaces the member, and only if it has no member with the present ID.
         if self._lookout.has_place(sighting) or not self._lookout.recognizes(sighting):
             return
         self._evidence.displaced_by = sighting

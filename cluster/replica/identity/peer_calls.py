@@ -43,6 +43,8 @@ class PeerCalls:
                 yield response.sighting
 
     def _send(self, addresses: Sequence[str], request: bytes) -> None:
+        """Send `request` to the first ADDRESSES_MAX of `addresses`, and close the connections to all others. A
+        connection that is not open yet loses the request, so the caller must repeat it."""
         wanted = addresses[:ADDRESSES_MAX]
         for address in self._sockets.keys() - set(wanted):
             self._poller.remove(self._sockets.pop(address))

@@ -34,7 +34,9 @@ class LogLost(Exception):
 
 
 def already_bootstrapped(own: int, evidence: str, *, has_served: bool) -> LogLost:
-    """The error for a member that its peers have known with another log."""
+    """The error for member `own`, which its peers have known with another log. `evidence` is the text that says how
+    this is known. `has_served` says that the member has already participated with its present log, so the text warns of
+    lost writes."""
     if has_served:
         harm = "This member has begun a second history: the cluster lacks the writes that it has acknowledged since"
     else:

@@ -49,6 +49,8 @@ class SecondCluster:
         self._heard: dict[int, tuple[int, str]] = {}  # the tick of each member's last message, and its description
 
     def tick(self, peers: Peers, *, has_leader: bool) -> None:
+        """Note the time and the voters while there is a leader, forget the second cluster's members that have fallen
+        silent, and pass both to `record`."""
         self._ticks += 1
         if has_leader:
             self._led_ms = self._now_ms()

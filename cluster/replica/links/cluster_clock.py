@@ -54,9 +54,11 @@ class ClusterClock:
         """Choose and return the offset of the cluster's clock. `own` is the offset of this member's wall clock."""
         if self._peers and not self._readings:
             return own
+        # Each peer's clock is known only within bounds. Take the value nearest to this member's own clock.
         clocks = sorted([own, *(min(max(own, low), high) for low, high, _ in self._readings.values())])
         earlier = clocks[(len(clocks) - 1) // 2]
         later = clocks[len(clocks) // 2]
+        # Of the two middle clocks, take the one nearer to the previous choice of the lowest member ID that has one.
         choices = {self._id: self.chosen} | {id: reading.chosen for id, reading in self._readings.items()}
         before = next((choice for _, choice in sorted(choices.items()) if choice is not None), later)
         median = earlier if abs(earlier - before) < abs(later - before) else later

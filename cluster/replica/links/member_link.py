@@ -103,6 +103,8 @@ class MemberLink:
         return HEAD.pack(VERSION, kind, self._node.history_id, self._node.member_id, self._id)
 
     def _is_two_way(self) -> bool:
+        """Whether a connection with the member may be used in both directions: its URL and all of this member's peer
+        ports must agree in their use of TLS."""
         return {encrypted(url) for url in self._node.listen_peers} == {encrypted(self.route.address)}
 
     def _dial(self) -> PeerConnections:
@@ -133,7 +135,7 @@ class MemberLink:
                 if body:
                     self._returned_data_ns = time.monotonic_ns()
                 return True
-            if self._return.is_proven:
+            if self._return.is_proven:  # it is still open, so its queue is full
                 return False
             self._on_return_ended()
         if self.connections.send(head, body):
@@ -205,6 +207,7 @@ class MemberLink:
         if number == protocol.RECONNECTED:
             self._peer_has_reconnected = True
             return
+        # The member probes its main and its express connection, and only the main one is offered as a return path.
         kind = number & protocol.OFFERS_RETURN
         if self._probed_on.get(kind, identity) != identity:
             self._peer_has_reconnected = True
@@ -350,6 +353,7 @@ class MemberLink:
             self._failures.connected()
         probed = probe.tick(self.connections.main, now)
         is_first_probe = bool(probed) and not probe.unanswered_seconds(now)
+        # Give the first probe a tick to confirm the dialled connection, before asking for a return path.
         if self._wants_return() and not is_first_probe:
             self._ask_for_introduction()
         sent = self._dialled_sent or bool(probed)
@@ -368,6 +372,9 @@ class MemberLink:
         self._check_silence(now)
 
     def _check_silence(self, now: float) -> None:
+        """Update `is_stuck`, and tick the express connection. A connection is *suspect* if it is open, but has received
+        nothing for the network's `suspect_ms`. The link is stuck from when the carrier or the return path is suspect,
+        until neither is and the carrier is a proven or confirmed connection."""
         self._was_suspect = is_suspect(self._network, self._sockets, self.connections.main)
         is_return_suspect = self._return.is_suspect(self._network)
         uses_return = self._uses_return
@@ -378,8 +385,11 @@ class MemberLink:
         self.connections.tick(now, is_stuck=is_return_suspect if uses_return else self._was_suspect)
 
     def _give_up_address(self, now: float) -> bool:
-        """Move on to the next URL, which may be the same, if the open connection has been unconfirmed for too long."""
+        """Move on to the next URL, which may be the same, if the open connection has been unconfirmed for too long.
+        Returns whether it did, in which case the caller must dial again."""
         network = self._network
+        # On a busy link the response to a probe can be queued behind entries, so it gets more time. The short limit
+        # applies if the member has been silent, or if its return path can take over.
         is_idle = self._return.is_proven or now - self._heard_at >= network.redial_seconds
         seconds_max = network.redial_seconds if is_idle else network.unconfirmed_seconds
         if self.connections.probe.unanswered_seconds(now) < seconds_max:

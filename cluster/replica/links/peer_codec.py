@@ -130,6 +130,8 @@ def decode_sighting(kind: int, history_id: int, sender: int, to: int, head: byte
     if isinstance(item, Members):
         roster = pb.Membership.FromString(configuration.decode(body, joins=True)[1])
         return from_roster(sender, history_id, to, roster)
+    # Founders also send these two messages before their first election. Only an index beyond that of a freshly restored
+    # log shows that their cluster has begun.
     has_begun = True
     if isinstance(item, DurableIndex):
         _, durable, _ = item

@@ -128,6 +128,7 @@ class PeerConnections:
             return
         if self._express == _NONE:
             if self.probe.confirmed and now >= self._probation_until:
+                # The express connection only sends, and the main one already reports whether the member's port is open.
                 quiet = self._dealer._replace(discard_input=True, notify_open=False, notify_closed_port=False)
                 self._express = self._sockets.add(quiet)
         elif self._express_probe.unanswered_seconds(now) >= self._network.unconfirmed_seconds:

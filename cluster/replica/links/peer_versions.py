@@ -35,7 +35,8 @@ class PeerVersions:
         self._warned: dict[int, float] = {}
 
     def other_version(self, version: int, sender: int, address: str, *, is_peer: bool) -> None:
-        """Log a message of another protocol version from `address`."""
+        """Log a message of another protocol version from `address`. `is_peer` says that the sender is a known member,
+        which then has a rate limit of its own, and is not also reported as silent."""
         if is_peer:
             self._responsive.add(sender)
         if self._may_warn(sender if is_peer else 0):

@@ -143,6 +143,7 @@ class RaftLink:
         for id, text in urls.items():
             if id not in self._peers:
                 self._peers[id] = MemberLink(self._node, self._sockets, self._listener, id, text, self._raft_type)
+                # If the member's URLs have changed, its previous link was just closed, perhaps with queued messages.
                 self._peers[id].connections.has_lost_messages = id in known
         self._removed = {id: PeerRoute(text).address for id, text in removed.items()}
         self._clock.set_peers(urls)
@@ -157,7 +158,8 @@ class RaftLink:
         return _pack_head(VERSION, kind, self._history, self._id, to)
 
     def wait(self, *, idle: bool, disk: bool) -> None:
-        """Wait until a message arrives, the next tick is due, or, with `disk`, the WAL reports progress."""
+        """Wait until a message arrives, the next tick is due, or, with `disk`, the WAL reports progress. If the process
+        is not `idle`, only poll."""
         self._sockets.poll(self._disk, disk)
         self._sockets.wait(idle=idle)
 
@@ -192,6 +194,7 @@ class RaftLink:
                 self._count(item.sender, frames)
                 self._peers[item.sender].connections.wants_express = self._has_express
                 if item.type is peer.MessageType.PROPOSE_REPLY:
+                    # The leader has refused a proposal, so a repetition must no longer be withheld as a copy.
                     self._peers[item.sender].proposals.forget()
                 yield item
             elif item is None and len(frames) == 2 and frames[1].startswith(protocol.APPLICATION_HEAD):
@@ -200,7 +203,7 @@ class RaftLink:
                 self._report_dropped(frames)
                 if outsider := self._outsider(frames):
                     yield outsider
-            elif isinstance(item, FromRemoved | Removed | Members):
+            elif isinstance(item, FromRemoved | Removed | Members):  # the sender may have no link to count bytes on
                 yield item
             elif isinstance(item, SnapshotCall):
                 self._send_challenge(self._snapshots.on_request(item.identity, item.sender, item.ticket, item.frame))
@@ -235,6 +238,7 @@ class RaftLink:
             self._ping()
             self._publish_clock()
             self._report_bytes()
+            # A leader's late tick means a late heartbeat, which counts as a failure to send one.
             if self._ticker.late and self._metrics.is_leader.value:
                 self._metrics.heartbeat_send_failures.add()
             self._snapshots.forget_closed(lambda identity: self._sockets.address(self._listener, identity) is None)
@@ -350,6 +354,8 @@ class RaftLink:
             )
 
     def _handle_link_message(self, item: LinkMessage, identity: bytes) -> None:
+        """Handle a message that the raft process's loop never sees: a PING, a PONG, or a step in the verification of a
+        snapshot ticket (snapshot_relay.py). A VerifyTicket is confirmed only if this node has issued the ticket."""
         if isinstance(item, Ping):
             self._on_ping(item, identity)
         elif isinstance(item, Pong):
@@ -389,6 +395,8 @@ class RaftLink:
         self._send_control(ping.sender, codec.encode_pong(ping, _in_range(now + _own_offset()), _in_range(cluster)))
 
     def _on_pong(self, pong: Pong) -> None:
+        """Handle a PONG. The response to a probe confirms a dialled connection. Any other returns the time at which its
+        PING was sent, and so gives the round trip and a reading of the peer's clocks."""
         if pong.sent & protocol.PROBE:
             self._peers[pong.sender].connections.on_pong(pong.sent)
             return

@@ -132,6 +132,8 @@ class SnapshotRelay:
         self._forward(identity, frame)
 
     def _forward(self, identity: bytes, frame: bytes) -> None:
+        """Send a verified fetcher's calls to apply, and mark it as the most recently active one. The calls follow a
+        record that stores the node's token in a slot, and their `status` names that slot, which authenticates them."""
         socket = self.fetchers[identity] = self.fetchers.pop(identity)
         calls = [wire.encode(*record._replace(status=_SLOT)) for record in wire.decode(frame)]
         self._sockets.send(socket, b"".join([self._login, *calls]))

@@ -263,6 +263,7 @@ class Raftd:
                     self.link.to_apply(Withheld(self._apply.number))
             case SnapshotNeeded():
                 self._snapshots.on_needed(item)
+                # Without sources, the message is an old release's request for a snapshot of its own.
                 if item.sources:
                     self._health.on_snapshot_needed(item.index)
             case PeerRefusal(_, request_id, refusal):
@@ -405,6 +406,7 @@ class Raftd:
         (cluster/apply/watch_feed.py)."""
         delayed = self.core.delayed_reads() if self.core.leader == self.core.id else []
         if delayed:
+            # The newest read has the highest bound, so its preview covers the earlier reads too.
             context, bound = delayed[-1]
             self._feed.announce(bound)
             self._apply.report_delay(context, bound)

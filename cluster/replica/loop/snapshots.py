@@ -71,6 +71,8 @@ class Snapshots:
         self._ticks = 0
 
     def tick(self) -> None:
+        """Let the core repeat the snapshot requests that are REPEAT_TICKS old. At the same interval, look for a new
+        store if this member needs one."""
         self._ticks += 1
         core = self._host.core
         for member, tick in list(self._requested.items()):
@@ -114,6 +116,7 @@ class Snapshots:
             return
         members = sorted(self._host.active_peers(), key=lambda member: member == core.leader)
         if not core.leader:
+            # Without a leader, a source may not know that the entries which the snapshot needs are committed.
             for member in members:
                 core.announce_log_start(member)
         if peers.newest.base > core.log.last_index:  # a snapshot that restarts the log must have the current membership
@@ -148,6 +151,9 @@ class Snapshots:
     # ---- the member that needs it
 
     def on_needed(self, message: SnapshotNeeded) -> None:
+        """Have apply fetch the snapshot that the leader has arranged, unless this member no longer needs it. A message
+        without sources comes from a member of release 0.2.0 or earlier that needs one itself, and a leader arranges
+        that."""
         core = self._host.core
         session = self._host.session
         if not message.sources:

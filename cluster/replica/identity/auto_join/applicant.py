@@ -192,6 +192,9 @@ class Applicant:
         return newest.cluster_id, newest.membership.base
 
     def _accept(self, response: Response) -> None:
+        """Record durably the identity under which the node restarts: its new member ID, and the cluster and the members
+        in `response`."""
+        # A member keeps the name that --initial-cluster has for its address. Any other is named after its ID.
         names = {address: member.name for member in self._config.members for address in member.addresses}
         members = []
         for id, urls in sorted(response.membership.urls.items()):

@@ -74,6 +74,8 @@ class Sponsor:
             self._changes.submit(NO_REQUEST, self._request(ChangeKind.VOTER, member))
 
     def _judge(self, application: Application, tick: int) -> Consent:
+        """This member's consent to the application, or its first objection. The members at the applicant's peer URLs
+        would be replaced, so they must be silent, and do not count toward the limits on learners and members."""
         policy = self.policy
         peers = self._peers
         if not policy.is_enabled:
@@ -88,6 +90,8 @@ class Sponsor:
         if not all(peers.is_silent(member, tick) for member in replaced):
             return Consent.NOT_SILENT
         is_new = not replaced and not _members_at(peers.newest.removed, application.urls)
+        # A URL that no member has ever had may be another spelling of an unreachable voter's, which would then never be
+        # removed.
         if is_new and not all(peers.reachable(voter, tick) for voter in peers.newest.voters):
             return Consent.VOTER_IS_MISSING
         if len(peers.newest.learners.difference(replaced)) >= policy.learners_max:
@@ -97,6 +101,8 @@ class Sponsor:
         return Consent.GIVEN
 
     def _take_step(self, application: Application) -> None:
+        """Propose the next change for an approved application: the removal of a member at the applicant's peer URLs or,
+        if there is none, the addition of the applicant as a learner."""
         if replaced := _members_at(self._peers.newest.urls, application.urls):
             hit("autoJoinBeforeRemove")
             member = pb.Member(ID=replaced[0], peerURLs=self._peers.newest.urls[replaced[0]].split(","))
