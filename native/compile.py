@@ -319,13 +319,13 @@ def source(module: str) -> str:
 def checksum() -> str:
     """The checksum of the compiled modules' sources, which names a build."""
     # SOABI is the same for patch releases of Python, which can use the same build.
-    found = hashlib.sha256(str(sysconfig.get_config_var("SOABI")).encode())
+    digest = hashlib.sha256(str(sysconfig.get_config_var("SOABI")).encode())
     for modules in MODULES.values():
         for module in modules:
-            found.update((ROOT / source(module)).read_bytes())
-    found.update(Path(__file__).read_bytes())
-    found.update(SETUP.read_bytes())
-    return found.hexdigest()[:16]
+            digest.update((ROOT / source(module)).read_bytes())
+    digest.update(Path(__file__).read_bytes())
+    digest.update(SETUP.read_bytes())
+    return digest.hexdigest()[:16]
 
 
 def current() -> Path | None:
@@ -383,11 +383,11 @@ def all_sources_checksum() -> str:
 
     It is too expensive to compute when a node starts, so only `main` compares it, as it does `tools_checksum`.
     """
-    found = hashlib.sha256()
+    digest = hashlib.sha256()
     for package in ("kvorum", "cluster", "storage", "native"):
         for path in sorted([*(ROOT / package).rglob("*.py"), *(ROOT / package).rglob("*.pyi")]):
-            found.update(path.read_bytes())
-    return found.hexdigest()
+            digest.update(path.read_bytes())
+    return digest.hexdigest()
 
 
 def intermediate_dir(suffix: str) -> Path:

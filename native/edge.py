@@ -302,9 +302,9 @@ class Edge:
             events = list(_EVENT.iter_unpack(ffi.buffer(batch.events, batch.event_count * _EVENT.size)))
             if batch.bytes_size:
                 data = ffi.buffer(batch.bytes, batch.bytes_size)[:]
-        found = Batch(calls, batch.call_count, events, data, batch.waiting)
+        result = Batch(calls, batch.call_count, events, data, batch.waiting)
         lib.edge_clear(self._edge)
-        return found
+        return result
 
     def deliver(self, batch: bytes) -> int:
         """Execute the records of a wire batch, and write to the connections. Returns how many records matched a call.
@@ -312,10 +312,10 @@ class Edge:
         Raises ValueError if the batch is incomplete or has a record of an unknown kind. The records before it have been
         executed.
         """
-        found: int = lib.edge_deliver(self._edge, batch, len(batch))
-        if found < 0:
+        matched: int = lib.edge_deliver(self._edge, batch, len(batch))
+        if matched < 0:
             raise ValueError("edge: not a batch of responses")
-        return found
+        return matched
 
     def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int:
         """Send one message to each stream of `calls` (array "Q"): the payload, and then that stream's suffix.
@@ -390,10 +390,10 @@ class Edge:
         text = ffi.new("char[]", _VERSION_TEXT_BYTES)
         length = ffi.new("uint32_t *")
         started = ffi.new("uint64_t[]", _METHODS_MAX)
-        found: list[tuple[str, list[int]]] = []
-        while not lib.edge_version_stats(self._edge, len(found), text, length, started):
-            found.append((bytes(ffi.buffer(text, length[0])).decode(), ffi.unpack(started, _METHODS_MAX)))
-        return found
+        versions: list[tuple[str, list[int]]] = []
+        while not lib.edge_version_stats(self._edge, len(versions), text, length, started):
+            versions.append((bytes(ffi.buffer(text, length[0])).decode(), ffi.unpack(started, _METHODS_MAX)))
+        return versions
 
     def close(self) -> None:
         """Close everything at once. Call nothing else afterwards."""

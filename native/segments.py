@@ -372,19 +372,19 @@ def verify(directory: Path) -> Iterator[Finding]:
         )
     names = listing(directory)
     needed: list[int] = []
-    for found in walk(directory):
-        if isinstance(found, Damaged):
-            needed.append(int(found.path.stem, 16))
-            yield Finding(str(found.path), found.offset, False, found.what)
+    for segment in walk(directory):
+        if isinstance(segment, Damaged):
+            needed.append(int(segment.path.stem, 16))
+            yield Finding(str(segment.path), segment.offset, False, segment.what)
             continue
-        needed.append(found.header.sequence)
-        entries = sum(len(run.offsets) for run in found.runs)
-        last_index, last_term = found.last
-        text = f"{found.records} records, {entries} entries, last {last_index} of term {last_term}"
-        yield Finding(str(found.path), found.end, True, text)
-        if found.dirty:
-            text = f"a torn group of writes up to offset {found.dirty}, never acknowledged: the next start cuts it"
-            yield Finding(str(found.path), found.end, True, text)
+        needed.append(segment.header.sequence)
+        entries = sum(len(run.offsets) for run in segment.runs)
+        last_index, last_term = segment.last
+        text = f"{segment.records} records, {entries} entries, last {last_index} of term {last_term}"
+        yield Finding(str(segment.path), segment.end, True, text)
+        if segment.dirty:
+            text = f"a torn group of writes up to offset {segment.dirty}, never acknowledged: the next start cuts it"
+            yield Finding(str(segment.path), segment.end, True, text)
     for sequence in names.segments:
         if needed and sequence < needed[0]:
             yield Finding(

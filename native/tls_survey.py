@@ -43,11 +43,11 @@ def survey(ffi: Any, lib: Any) -> list[State]:
         return (found.begins, found.ends) if found.begins or found.ends else None
 
     states: list[State] = []
-    one = ffi.new("struct tls_state *")
-    while lib.tls_survey(len(states), one):
-        paths = text(one.config.certificate), text(one.config.key), text(one.config.ca), text(one.config.crl)
-        periods = period(one.chain), period(one.anchor), period(one.trusted)
-        states.append(State(*paths, *periods, text(one.unusable), text(one.error)))
+    state = ffi.new("struct tls_state *")
+    while lib.tls_survey(len(states), state):
+        paths = text(state.config.certificate), text(state.config.key), text(state.config.ca), text(state.config.crl)
+        periods = period(state.chain), period(state.anchor), period(state.trusted)
+        states.append(State(*paths, *periods, text(state.unusable), text(state.error)))
     return states
 
 

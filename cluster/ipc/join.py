@@ -198,21 +198,21 @@ def _match(config: NodeConfig, members: Mapping[int, set[str]]) -> dict[int, Mem
     by ID. Addresses match if they are equal, or resolve to the same ones. If the two lists differ, raises CannotJoin,
     or NoResponse if a name did not resolve."""
     # Match equal addresses first, so that only the remaining entries need their names resolved.
-    written = {frozenset(entry.addresses): entry for entry in config.members}
-    matched = {id: written.pop(frozenset(urls)) for id, urls in members.items() if frozenset(urls) in written}
+    unmatched = {frozenset(entry.addresses): entry for entry in config.members}
+    matched = {id: unmatched.pop(frozenset(urls)) for id, urls in members.items() if frozenset(urls) in unmatched}
     differences = []
     for id in sorted(members.keys() - matched.keys()):
-        for addresses, entry in list(written.items()):
+        for addresses, entry in list(unmatched.items()):
             try:
                 if same_addresses(entry.addresses, sorted(members[id])):
-                    matched[id] = written.pop(addresses)
+                    matched[id] = unmatched.pop(addresses)
                     break
             except Unresolved as error:
                 differences.append(str(error))
-    if not written and len(matched) == len(members):
+    if not unmatched and len(matched) == len(members):
         return matched
     missing = sorted(",".join(sorted(members[id])) for id in members.keys() - matched.keys())
-    unknown = sorted(",".join(entry.addresses) for entry in written.values())
+    unknown = sorted(",".join(entry.addresses) for entry in unmatched.values())
     refusal = NoResponse if differences else CannotJoin  # a name may resolve later
     differences += [f"{address} is missing in --initial-cluster" for address in missing]
     differences += [f"{address} is no member of the cluster (add it with `member add`)" for address in unknown]
@@ -242,18 +242,18 @@ def _responses(addresses: Sequence[str], config: NodeConfig) -> Iterator[JoinRes
     """Query these members repeatedly. Yields their responses, and None after each round."""
     poller = Poller()
     refusals = sockets.Refusals()
-    open = {poller.add(_dealer(address, config)): address for address in addresses[:ADDRESSES_MAX]}
-    every = sum(1 << socket for socket in open)
+    address_of = {poller.add(_dealer(address, config)): address for address in addresses[:ADDRESSES_MAX]}
+    mask = sum(1 << socket for socket in address_of)
     while True:
-        for socket, address in open.items():
+        for socket, address in address_of.items():
             if reason := poller.refusal(socket):
                 refusals.log_reason(f"no connection to the member at {address}: {reason}")
         next_round = time.monotonic() + RETRY_SECONDS
-        unasked = list(open)
+        unasked = list(address_of)
         while (left := next_round - time.monotonic()) > 0:
             unasked = [socket for socket in unasked if poller.send(socket, JOIN_REQUEST)]  # an error: not connected yet
-            ready = poller.wait(every, POLL_MS if unasked else int(left * 1000) + 1)
-            for socket in open:
+            ready = poller.wait(mask, POLL_MS if unasked else int(left * 1000) + 1)
+            for socket in address_of:
                 more = bool(ready >> socket & 1)
                 while more:
                     messages, more = poller.take(socket)

@@ -70,7 +70,7 @@ class Subscribers:
         subscriptions: list[Subscription | Exposed] = []
         granted: set[bytes] = set()
         exposed: set[bytes] = set()
-        in_step = True
+        attributes_correctly = True
         while True:
             try:
                 request = self._socket.recv(zmq.NOBLOCK, copy=False)
@@ -81,12 +81,12 @@ class Subscribers:
             if kind not in (b"\0", b"\1"):
                 # This is neither an unsubscribe (0) nor a subscribe (1). libzmq now attributes the following requests
                 # to the wrong connections, so this call passes no more of them to the socket.
-                in_step = False
+                attributes_correctly = False
             elif kind == b"\1":
                 if topic not in topics:
                     self._refused.add()
                     self._refusals.warn(f"refused a subscription from {_address(request)}: there is no such broadcast")
-                elif in_step:
+                elif attributes_correctly:
                     self._socket.setsockopt(zmq.SUBSCRIBE, topic)
                     self._counts[topic] = self._counts.get(topic, 0) + 1
                     granted.add(topic)
@@ -94,7 +94,7 @@ class Subscribers:
                         self._granted(int(request.get(zmq.SRCFD)))
                     subscriptions.append(Subscription(topic, True))
             else:
-                if in_step:
+                if attributes_correctly:
                     self._socket.setsockopt(zmq.UNSUBSCRIBE, topic)
                 # A connection has ended since it asked for this topic, so the grant may have gone to a new connection.
                 if topic in granted and not _address(request):

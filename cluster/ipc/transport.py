@@ -178,25 +178,25 @@ class Sockets:
 
     def receive(self, socket: int) -> list[list[bytes]]:
         """All messages that the last wait has read."""
-        found: list[list[bytes]] = []
+        received: list[list[bytes]] = []
         more = self.readable(socket)
         while more:
             taken, more = self._take(socket)
-            found.extend(taken)
-        return found
+            received.extend(taken)
+        return received
 
     def receive_clients(self, socket: int) -> list[ClientFrame]:
         """Messages from clients, up to about the input limit of one turn."""
-        found: list[ClientFrame] = []
+        received: list[ClientFrame] = []
         size = 0
         more = self.readable(socket)
-        while more and size <= TURN_BYTES and len(found) < TURN_FRAMES:
+        while more and size <= TURN_BYTES and len(received) < TURN_FRAMES:
             taken, more = self._take(socket)
             for frames in taken:
                 frame = frames[1] if len(frames) == 2 else b"?"  # more than one frame: treated as a malformed batch
                 size += len(frame)
-                found.append(ClientFrame(frames[0], frame))
-        return found
+                received.append(ClientFrame(frames[0], frame))
+        return received
 
     def send(self, socket: int, head: bytes, body: bytes = b"") -> bool:
         """Send a message on a socket.

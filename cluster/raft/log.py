@@ -250,14 +250,14 @@ class Log:
         if index <= self._prev_index:
             return
         self._prev_index, self._prev_term = index, self.term(index)
-        gone = bisect_right(self._run_first, index)  # the last of these runs may continue after `index`
-        later = self._run_first[gone] if gone < len(self._run_first) else self.last_index + 1
+        released_runs = bisect_right(self._run_first, index)  # the last of these runs may continue after `index`
+        next_run_first = self._run_first[released_runs] if released_runs < len(self._run_first) else self.last_index + 1
         # If the run that contains `index` does continue, keep it, and let it begin at the new first entry.
-        if gone and later > index + 1:
-            gone -= 1
-            self._run_first[gone] = index + 1
-        del self._run_first[:gone]
-        del self._run_term[:gone]
+        if released_runs and next_run_first > index + 1:
+            released_runs -= 1
+            self._run_first[released_runs] = index + 1
+        del self._run_first[:released_runs]
+        del self._run_term[:released_runs]
         self.configurations.release(index)
 
     def restore(self, index: int, term: int, configuration: Configuration) -> None:

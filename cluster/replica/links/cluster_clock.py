@@ -60,7 +60,7 @@ class ClusterClock:
         later = clocks[len(clocks) // 2]
         # Of the two middle clocks, take the one nearer to the previous choice of the lowest member ID that has one.
         choices = {self._id: self.chosen} | {id: reading.chosen for id, reading in self._readings.items()}
-        before = next((choice for _, choice in sorted(choices.items()) if choice is not None), later)
-        median = earlier if abs(earlier - before) < abs(later - before) else later
+        previous = next((choice for _, choice in sorted(choices.items()) if choice is not None), later)
+        median = earlier if abs(earlier - previous) < abs(later - previous) else later
         self.chosen = own if abs(median - own) <= AGREEMENT else median
         return self.chosen
