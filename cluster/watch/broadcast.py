@@ -328,6 +328,7 @@ class Groups:
             self._gaps.popleft()[1].gaps.popleft()
         publications: list[bytes] = []
         kept = []
+        # Each group is checked once in IDLE_TICKS, counted from its creation.
         checked = [group for tick in sorted(self._due) if tick <= now for group in self._due.pop(tick)]
         for group in checked:
             if not group.subscribed and now - group.wanted_at > GRACE_TICKS:

@@ -123,6 +123,7 @@ class CatchUp:
 
     def _add(self, watcher: Watcher) -> None:
         """Let a watcher that is behind wait for a pass, in the lane for its distance from `head`."""
+        # Each distance, in powers of four, has two lanes: for new watchers, and for those that have left a pass.
         magnitude = ((self._delivery.head - watcher.next) // NEAR_REVISIONS).bit_length() // 2
         lane = 2 * magnitude
         if watcher.written != NEVER:  # it has left a pass
@@ -187,7 +188,7 @@ class CatchUp:
     def select(self) -> bytes:
         """Choose and encode the WatchSpecs whose changes the next history request asks for; b"" for all changes."""
         current = self._fetching[0]
-        _end_selection(current)  # an earlier request was lost
+        _end_selection(current)  # in case the previous request was lost, and its selection is still set
         if len(current.scan.bundles) + len(current.waiting) > SELECTING_WATCHERS:
             return b""
         specs = {bundle.spec for bundle in current.scan.bundles.values()} | {item[2].spec for item in current.waiting}
@@ -203,6 +204,7 @@ class CatchUp:
         assert item.first == fetching.scan.position + 1
         if item.first < item.compacted:
             delivery.compacted = item.compacted
+        # Apply has no changes to send, because a compaction has deleted revision `first`.
         if item.covered < item.first:
             self._take(fetching, Slice([], [], max(item.first, item.compacted - 1), max(item.compacted, 1)))
         else:
@@ -236,15 +238,16 @@ class CatchUp:
                 scan.position = watcher.next - 1
                 current.reached = max(current.reached, scan.position)
                 if watcher.written != NEVER:
+                    # The next slice grows by what was written since this watcher's last pass.
                     current.written = watcher.written
             first = scan.position + 1
             if first > delivery.head:
                 self._take(current, Slice([], [], scan.position, 0))
-            elif first > delivery.ring.floor:
+            elif first > delivery.ring.floor:  # the changes are still in memory
                 changes, covered = delivery.ring.since(first, self._slice_bytes(current))
                 self._take(current, Slice(changes, delivery.ring.tombstones(first, covered), covered, 0))
             else:
-                self._fetching.append(current)
+                self._fetching.append(current)  # `on_history` wakes the job when apply has sent the slice
                 return False
         taken = current.slice
         assert taken is not None

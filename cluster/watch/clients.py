@@ -162,6 +162,7 @@ class WatchClients:
         number = self._origins.connection(connection.identity, id)
         client = connection.clients.get((number, account))
         if client is None:
+            # A gateway's client (`number` > 0) gets its own memory account. A native one uses its connection's.
             holder = self.budget.open(address, None) if number else connection.holder
             client = Client(connection, number, account, self.scheduler.connect(account), holder)
             connection.clients[number, account] = client
@@ -172,6 +173,7 @@ class WatchClients:
         return client
 
     def _release(self, client: Client) -> None:
+        """Count one stream less for the client. After its last one, forget the client and close its accounts."""
         client.streams -= 1
         if not client.streams:
             del client.connection.clients[client.number, client.account]
@@ -185,7 +187,7 @@ class WatchClients:
     # ---- streams
 
     def open(self, connection: WatchConnection, id: int, login: Login | None, *, accepts_shared: bool) -> Stream:
-        """Open a stream.
+        """Open a stream. `accepts_shared` marks a gateway's stream, whose watchers can share one copy of a response.
 
         Raises Refused if it is open already, and TooManyRequests if the process has STREAMS_MAX streams.
         """
@@ -262,7 +264,7 @@ class WatchClients:
         """
         limit = self.work + STEP_WORK
         job = stream.job
-        while self.work < limit and stream.job is job:
+        while self.work < limit and stream.job is job:  # `assign_to_user` can replace the stream's job
             self.work += 1
             if stream.closed:
                 if not stream.watchers:
@@ -367,9 +369,12 @@ class WatchClients:
         """Queue a task with `size` bytes of changes, of which `held` are charged to the client."""
         task.queued_at = self.now
         bundle = task.bundle
+        # The bundle's first queued task: everything up to the scan's position has been sent.
         if bundle is not None and bundle.scan is not None and not bundle.queued_bytes:
             bundle.queued_after = bundle.scan.position
         self.charge(client, task, size + ITEM_BYTES, held + ITEM_BYTES)
+        # Later changes must not overtake a task of another kind, such as a check of permissions. So they can no longer
+        # be added to the tasks before it.
         if task.parcel is None:
             client.extensible.clear()
         elif bundle is not None:
@@ -410,6 +415,7 @@ class WatchClients:
                     return True
                 self.work += 1
                 watcher = rest[-1]
+                # Skip a watcher that was closed, or has left the bundle, since the task began.
                 is_member = watcher.state is not WatcherState.CLOSED if bundle is None else watcher.bundle is bundle
                 if is_member and not watcher.stream.closed and not task.action(watcher):
                     self._blocked[client] = None
@@ -533,14 +539,18 @@ class WatchClients:
     def wait_or_stall(self, watcher: Watcher, *, may_wait: bool = True) -> bool:
         """Handle a response that the watcher's stream has refused: let the client's tasks wait, or stall the watcher.
 
-        Returns False if the task must try again later, and True if the watcher was stalled.
+        Returns False if the task must try again later, and True if the watcher was stalled. Without `may_wait`, it is
+        stalled at once.
         """
         stream = watcher.stream
         client = stream.client
+        # `is_held`: this stream alone is blocked, and not the whole connection. Waiting for it would delay the client's
+        # other streams, if it has any.
         is_held = stream.paused or bool(stream.unsent)
         if may_wait and (client.streams == 1 or not is_held):
             if client.waiting_since == NEVER:
                 client.waiting_since = self.ticks
+            # A watcher that catches up waits for a full gateway without a limit, until its client is known to read.
             awaits_gateway = stream.is_untried and watcher.state is WatcherState.CATCHING_UP and not is_held
             if awaits_gateway or self.ticks - client.waiting_since < WAIT_TICKS:
                 if not is_held:

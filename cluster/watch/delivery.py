@@ -47,9 +47,9 @@ from storage.mvcc.range_tombstones import RangeTombstone
 from storage.sizes.memory import SIZES
 
 BUNDLE_BYTES = 1 << 20
-"""The most bytes of changes that may be queued for a bundle.
+"""The bytes of queued changes above which a bundle accepts no further parcel, so one parcel can exceed it.
 
-Above that, the bundle leaves its scan, and its watchers catch up later.
+At the next parcel, the bundle leaves its scan, and its watchers catch up later.
 """
 DIRECT_WORK = 1024
 """The limit for the work of sending responses directly, without tasks, in one turn.
@@ -101,7 +101,7 @@ class Delivery:
 
         If `head` differs from that of the last session, the synced watchers have missed changes. Their scan is then
         replaced by an empty one, and returned so that the caller lets it catch up. Returns None if there are no such
-        watchers.
+        watchers. The ring is emptied, unless `head` is the same and `keep_ring` is set.
         """
         previous: Scan | None = None
         if self.head != head:
@@ -196,6 +196,7 @@ class Delivery:
             bundle = watcher.bundle
             if not self._is_patient(watcher):
                 del clients.current[watcher]
+            # `next` is what the watcher needs, unless it is in a scan that has passed `next` without a match.
             elif bundle is None or bundle.scan is None or bundle.queued_bytes:
                 needed.append(watcher.next)
             else:
@@ -231,6 +232,7 @@ class Delivery:
         """
         by_interval: dict[Interval[Bundle], list[ParsedChange]] = {}
         if tombstones:
+            # A range that a mass deletion overlaps is matched even if no single change is in it.
             by_interval = {interval: [] for interval in scan.ranges.all() if _in_any(interval, tombstones)}
         for change in self.without_compacted_prev(changes):
             for interval in scan.ranges.containing(change.key):
@@ -239,6 +241,7 @@ class Delivery:
         matched = 0
         is_new = scan is self.synced
         is_idle = not self.clients.with_tasks
+        # Build one parcel for each spec of a range, and give it to every bundle with that spec.
         for interval, matching in by_interval.items():
             parcels: dict[WatchSpec, Parcel] = {}
             joined: dict[Parcel, Parcel] = {}
@@ -260,11 +263,14 @@ class Delivery:
         return matched
 
     def _send_directly(self, bundle: Bundle, parcel: Parcel, is_idle: bool) -> bool:
-        """Try to send the parcel to the bundle's only watcher without a task. Returns False if it must be queued."""
+        """Try to send the parcel to the bundle's only watcher without a task. Returns False if it must be queued.
+
+        `is_idle` says that no client has a task. Only then is a parcel of WORK_BYTES or more sent directly.
+        """
         if parcel.size < WORK_BYTES:
             limit = DIRECT_WORK
         elif is_idle:
-            limit = DIRECT_WORK // 2
+            limit = DIRECT_WORK // 2  # a large parcel, while no client has a task
         else:
             limit = 0
         if self.direct_work >= limit or len(bundle.watchers) != 1 or bundle.client.tasks:
@@ -288,6 +294,7 @@ class Delivery:
         """
         client = bundle.client
         held_bytes = parcel.size // sharers
+        # A client without a queued parcel always gets this one, whatever its size.
         if client.parcels and (bundle.queued_bytes > BUNDLE_BYTES or not self.clients.budget.has_room(client.holder)):
             self.metrics.dropped_batches.add()
             self._leave(bundle, self.place, None)
@@ -393,8 +400,10 @@ class Delivery:
         clients = self.clients
         stream = watcher.stream
         is_behind = watcher.state is WatcherState.CATCHING_UP
+        # Writes during a wait normally enlarge the watcher's next slice of history (cluster/watch/catch_up.py). Not for
+        # a gateway's client that has yet to show that it reads: the slice might stay in the gateway.
         if is_behind and stream.is_untried:
-            watcher.written = self.ring.added  # a slice that grew by this wait might stay in the gateway
+            watcher.written = self.ring.added
         if not self._on_refused(watcher):
             return False
         if is_behind and stream.is_read and clients.budget.has_room_for_copy(stream.client.holder, parcel.size):
@@ -457,6 +466,11 @@ class Delivery:
             self._queue_large(client, watchers, item.compacted if is_compacted else 0)
 
     def _queue_large(self, client: Client, watchers: dict[Watcher, None], compacted: int) -> None:
+        """Queue a task that sends the fetched large revision to a client's watchers, and then frees its events.
+
+        If `compacted` is not 0, it is the compaction revision, and the task cancels the watchers instead.
+        """
+
         def action(watcher: Watcher) -> bool:
             if not compacted:
                 return self._send_large(watcher)
@@ -470,10 +484,15 @@ class Delivery:
         self.clients.add_task(client, Task(watchers, action, None, done))
 
     def _send_large(self, watcher: Watcher) -> bool:
+        """Send the watcher its events of the fetched large revision, and let it continue with the next revision.
+
+        Returns False if the task must try again later.
+        """
         ready = self.large.ready[watcher]
         responses = ready.responses(self.node.header(self.head, self.term), self.response_bytes_max)
         if responses and not self.clients.send(watcher, responses, ready.revision + 1):
-            return self._on_refused(watcher, may_wait=not self.large.waiting)  # the next fetch follows this task
+            # The next large revision is fetched only after this task, so it must not wait if others need one.
+            return self._on_refused(watcher, may_wait=not self.large.waiting)
         self._count(watcher, ready.events)
         watcher.next = ready.revision + 1
         self.place(watcher)
@@ -551,8 +570,8 @@ class Delivery:
         if bundle is None:
             return watcher.next - 1
         if bundle.scan is None or bundle.queued_bytes:
-            return max(watcher.next - 1, bundle.queued_after)
-        return max(watcher.next - 1, bundle.scan.position)
+            return max(watcher.next - 1, bundle.queued_after)  # the changes after that are still in queued tasks
+        return max(watcher.next - 1, bundle.scan.position)  # `next` lags while nothing matches
 
     def header(self, revision: int | None = None) -> pb.ResponseHeader:
         """A response header. `revision` defaults to `head`."""

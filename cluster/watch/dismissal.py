@@ -60,6 +60,7 @@ class Dismissal:
         self._availability.update(self._clients.ticks, status, apply_trouble)
         if self._next_overdue() is not None:
             self._clients.scheduler.wake(self._job)
+        # Renew once for each compaction, as soon as this process has the changes up to its revision.
         if self._bookmarked < self._delivery.compacted <= self._delivery.head:
             self._bookmarked = self._delivery.compacted
             for client in self._clients.all:
@@ -86,6 +87,7 @@ class Dismissal:
         incomplete = {watch_id_of(response) for response in stream.unsent}  # closing drops these responses
         for watcher in stream.watchers.values():
             revision = self._delivery.sent_up_to(watcher)
+            # An up-to-date watcher is notified if it has asked for notifications, or if its client is native.
             is_expected = revision == self._delivery.head and (watcher.progress or not stream.accepts_shared)
             if watcher.id not in incomplete and (is_expected or self._rescues(watcher, revision)):
                 clients.send_final(watcher, self._notification(watcher, revision))

@@ -139,6 +139,7 @@ class Guard:
         if not slot:
             user = self._key_user(identity)
             return Login(b"", user) if user else None
+        # An empty slot counts as an invalid token.
         return self._slots.get(identity, {}).get(slot) or Login(b"")
 
     def must_wait(self, login: Login | None, now: int) -> bool:

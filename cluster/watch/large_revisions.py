@@ -80,6 +80,7 @@ class LargeRevisions:
 
     def begin(self) -> int:
         """Begin to fetch the lowest revision that a watcher waits for. Returns it, or 0 if no watcher waits."""
+        # Drop the entries of watchers that were closed, or no longer need this revision next.
         waiting = {
             watcher: revision
             for watcher, revision in self.waiting.items()
@@ -162,6 +163,7 @@ class LargeRevisions:
 
 def affects(tombstone: RangeTombstone, spec: WatchSpec) -> bool:
     """Whether watchers of this spec must fetch the revision of the tombstone."""
+    # WHOLE_REVISION marks a placeholder for an oversized revision, which can contain puts too.
     wanted = protobuf.DELETE not in spec.filters or tombstone.start == WHOLE_REVISION
     return wanted and spec.overlaps(tombstone.start, tombstone.end)
 

@@ -83,6 +83,7 @@ class WatchLink:
 
     def receive(self, topics: Container[bytes]) -> Iterator[Tick | ClientFrame | Subscription | Exposed | Message]:
         """Yield the input that has arrived, and then a Tick if one is due. Clients can subscribe only to `topics`."""
+        # Count the subscribers' new connections, and get the number of their failed handshakes.
         failed = self._limit.tick() if self._sockets.woken_by(self._limit.fd) else 0  # before subscriptions are read
         if self._sockets.readable(self._broadcast):  # before events, because none must go to an exposed topic
             yield from self._subscribers.read(topics)
@@ -100,6 +101,7 @@ class WatchLink:
             self._adopt()
         if self._subscriber_keys and (failed or self._sockets.woken_by(self._subscriber_keys.fd)):
             self._subscriber_keys.tick(failed)
+        # Apply sends Progress at each of its ticks. This process ticks with it, or else by its own clock.
         if self._ticker.follow() if apply_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for watches", self._refusals)
             self._adopter.tick()

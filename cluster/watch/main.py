@@ -75,11 +75,13 @@ def main(argv: Sequence[str]) -> int:
         heap.turn()
         if delivered and not watchd.has_jobs:  # a delivery can take several turns
             delivered = 0
+            # A pause can batch changes only if deliveries follow each other closely.
             if began_at - ended_at < IDLE_SECONDS:
                 seconds = pacer.pause_after_delivery(time.monotonic(), time.process_time(), cpu_wait.seconds())
                 if seconds and watchd.may_pause:
                     link.pause(seconds)
             ended_at = time.monotonic()
+    # The process stops: end all streams, so that their clients can resume at another member.
     deadline = time.monotonic() + DISMISSAL_SECONDS
     while watchd.stop() and time.monotonic() < deadline:
         link.wait(unused=False, busy=True)

@@ -79,6 +79,7 @@ class _IntervalTree(Generic[T]):
         return interval
 
     def note_empty(self) -> None:
+        """Count an interval that has lost its last value. If there are too many, rebuild the tree without them."""
         self._empty += 1
         if self._empty > EMPTY_MAX and self._empty * 2 > len(self.intervals):
             intervals = [node.interval for node in _in_order(self._root) if node.interval.values]

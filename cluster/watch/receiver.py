@@ -57,6 +57,7 @@ class Receiver:
         )
 
     def _handle(self, connection: WatchConnection, frame: bytes, revision: int, arrived: float) -> None:
+        """Execute the records of a frame. A record that fails ends its stream with the error; the others go on."""
         if connection.gone:
             return
         try:
@@ -83,6 +84,7 @@ class Receiver:
         if record.kind == Kind.TOKEN:
             self._guard.set_token(identity, record.id, record.payload)
             return
+        # A gateway announces the address of one of its clients. Only a process of this node may do so.
         if record.kind == Kind.CLIENT and self._origins.record_client(identity, record.id, record.payload):
             return
         if record.method != Method.WATCH:
@@ -96,6 +98,7 @@ class Receiver:
                     raise errors.Refused(f"kvorum: stream {record.id} is not open", errors.Code.NOT_FOUND)
                 self._clients.add_request(stream, Request(record.payload, revision, arrived))
             case Kind.STREAM_CLOSE:
+                # A close with a status is a gateway's request to end the stream in good order, with that error.
                 if stream is not None and stream.accepts_shared and record.status:
                     reason = errors.from_wire(record.status, record.payload.decode("utf-8", "replace"))
                     self._dismissal.end_after_events(stream, reason)
@@ -108,6 +111,7 @@ class Receiver:
                 raise errors.Unimplemented(f"kvorum: record kind {record.kind} is not valid on a watch stream")
 
     def _open(self, connection: WatchConnection, id: int, payload: bytes, token_slot: int) -> None:
+        """Open stream `id`. `payload` is ACCEPTS_SHARED from a gateway, or else a WatchStreamOptions."""
         accepts_shared = payload == ACCEPTS_SHARED
         try:
             options = pb.WatchStreamOptions.FromString(b"" if accepts_shared else payload)
@@ -115,6 +119,7 @@ class Receiver:
             raise errors.Malformed("kvorum: the payload of a stream-open is not a WatchStreamOptions") from error
         login = self._guard.login(connection.identity, token_slot)
         stream = self._clients.open(connection, id, login, accepts_shared=accepts_shared)
+        # Dismissal ends the streams in these two tables if the member cannot serve. A gateway decides for its own.
         if options.require_leader:
             self._clients.requiring_leader[stream] = self._clients.ticks
         elif not accepts_shared:

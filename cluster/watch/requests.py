@@ -111,6 +111,7 @@ class RequestHandler:
             refusal = self._guard.owner_refusal(watcher.owner, spec.key, spec.stop)
         if refusal:
             if self._audit is not None:
+                # The cancellation is logged as a refused request to create this watch.
                 ended = pb.WatchCreateRequest(key=spec.key, range_end=b"" if spec.end is None else spec.end or b"\0")
                 self._audit_create(self._audit, watcher.stream, watcher.owner, ended, refusal)
             self._delivery.cancel(watcher, pb.WatchResponse(header=self._delivery.header(), cancel_reason=refusal))
@@ -127,6 +128,7 @@ class RequestHandler:
         create = request.create_request
         guard = self._guard
         session = self._session
+        # `early`: the request cannot be authorized yet, for lack of a session, the rules or its token's user.
         early = not session.id or guard.must_wait(stream.login, self._clients.ticks)
         if create.prev_kv and not (guard.on and (early or self._refusal(stream, create))):
             session.wants_prev = True  # prev_kv slows writes down, so it is enabled only for authorized watchers
@@ -151,7 +153,7 @@ class RequestHandler:
                 if watcher is not None:  # an unknown id gets no response, as in etcd
                     self._delivery.cancel(watcher, pb.WatchResponse(header=self._delivery.header()))
             case "progress_request":
-                # A gateway's connection has the streams of many clients.
+                # `all_streams` is ignored for a gateway, which has no address: its streams belong to many clients.
                 all_streams = request.progress_request.all_streams and bool(stream.connection.address)
                 if all_streams:
                     self._clients.assign_to_user(stream)
@@ -209,7 +211,7 @@ class RequestHandler:
         head = self._delivery.head
         watcher = Watcher(stream, id, request, request.start_revision or head + 1)
         watcher.owner = owner
-        if owner is not None and stream.connection.address:  # a gateway's connection has the streams of many clients
+        if owner is not None and stream.connection.address:  # not for a gateway, whose connection many clients share
             self._guard.allow_resuming(stream.connection.identity, login, watcher.spec, watcher.next)
         self._clients.add(watcher)
         created = pb.WatchResponse(header=self._delivery.header(), watch_id=id, created=True)
@@ -221,6 +223,7 @@ class RequestHandler:
                 created.broadcast = self._broadcast
                 self._groups.add_reader(group.topic, self._guard.reader(login))
         self._clients.respond(stream, created)
+        # A subscriber may be fetching events that a broadcast has just omitted. A compaction has kept those.
         repair_from = self._groups.repair_from(watcher.spec, watcher.next) if request.broadcast else 0
         if repair_from:
             watcher.next = repair_from

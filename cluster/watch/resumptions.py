@@ -47,6 +47,8 @@ class Resumptions:
         return None if entries is None else entries.get(spec)
 
     def add(self, identity: bytes, spec: WatchSpec, entry: Resumption) -> None:
+        """Remember a watch as the connection's newest entry. It replaces an entry with the same spec, but keeps that
+        one's earlier start revision if the user is the same."""
         earlier = self.get(identity, spec)
         if earlier is not None:
             self._remove(identity, spec)

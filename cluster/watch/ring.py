@@ -44,6 +44,7 @@ class Ring:
 
     def add(self, block: Sequence[ParsedChange], revision: int, tombstones: Sequence[RangeTombstone] = ()) -> None:
         """Add all changes and range tombstones after the last block up to `revision`."""
+        # Tombstones whose blocks were dropped are removed only here, when new ones arrive.
         if tombstones:
             self._tombstones = [*[kept for kept in self._tombstones if kept.main > self.floor], *tombstones]
         size = sum(len(change.event) + len(change.prev) for change in block)

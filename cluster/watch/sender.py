@@ -73,11 +73,13 @@ class Sender:
         connection = client.connection
         if not connection.full:
             return self._budget.keeps_up(connection.holder)
+        # The connection is full. A gateway's client with little unsent data may still add to one extra frame.
         is_light = client.number > 0 and client.holder.held + size <= outbox.BUFFERED_BYTES
         return is_light and not connection.gone and connection.overdraft < outbox.FRAME_BYTES
 
     def wait(self, connection: WatchConnection, job: Share) -> None:
         """Wake the job when the connection accepts responses again."""
+        # Each of these calls registers the job for a wake-up if its own limit is the one that is exceeded.
         if self._outbox.has_space(connection, job):
             self._budget.may_respond(connection.holder, job)
 

@@ -91,6 +91,7 @@ class ApplySession:
         self._to_apply(WatchAttach(self._epoch, int(self.wants_prev)))
 
     def on_attached(self, item: WatchAttached) -> None:
+        """Begin the session that apply has opened. Watchers that have missed changes since the last one catch up."""
         self.id = item.session
         self.attaching = False
         self._sequence = 0
@@ -212,6 +213,7 @@ class ApplySession:
             size = self._catch_up.wanted_bytes()
             selection = self._catch_up.select()
             self._to_apply(HistoryRequest(self.id, self._history_id, oldest, size, selection))
+        # Begin the next large revision only when the events of the previous one have all been sent.
         if delivery.large.waiting and not delivery.large.fetching and not delivery.large.ready:
             self._revision_id += 1
             self._parts_requested = 0

@@ -106,7 +106,7 @@ class Watcher:
         self.progress = request.progress_notify
         # Without a start revision, etcd's Go client and jetcd resume at the revision of the `created` response.
         self.resumes_at = request.start_revision or next - 1
-        self.has_bookmark = False  # at the gateway (cluster/watch/dismissal.py)
+        self.has_bookmark = False  # the gateway holds a progress notification for it (cluster/watch/dismissal.py)
         self.owner: Owner | None = None
         self.state = WatcherState.NEW
         self.bundle: Bundle | None = None

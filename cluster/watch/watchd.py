@@ -218,9 +218,11 @@ class Watchd:
                 if item.session == session.id:
                     delivered += session.on_changes(item, self._ticks)
             else:
+                # Other input, such as new rules or a progress report, must follow the changes that preceded it.
                 if not isinstance(item, ClientFrame):
                     delivered += session.deliver(self._ticks)
                 self._dispatch(item)
+        # While jobs are waiting, hold new changes back for a few turns, to match more of them at once.
         if session.has_changes and self.scheduler.busy and self._held_turns < self._turns_to_hold():
             self._held_turns += 1
         else:
@@ -233,7 +235,7 @@ class Watchd:
         clients.outbox.flush()
         self.budget.turn()
         self._measure_turn()
-        if session.id and self._guard.ready:
+        if session.id and self._guard.ready:  # history is fetched only once the auth rules are known
             session.fetch()
         return delivered
 
@@ -251,6 +253,7 @@ class Watchd:
         return min(self._delivery.fan_out // BUNDLES_PER_TURN, HELD_TURNS_MAX)
 
     def _measure_turn(self) -> None:
+        """Record in the metrics this turn's events and duration, and the waits of its oldest task and request."""
         clients = self._clients
         requests = self._requests
         metrics = self.metrics
@@ -288,6 +291,7 @@ class Watchd:
     @property
     def unused(self) -> bool:
         """Whether there are no watchers, and no session or group is left from earlier ones."""
+        # The last tick found streams or subscribers, or there has been no tick yet.
         if not self._idle_ticks:
             return False
         return not (self._session.id or self._clients.streams or self._groups.exist)
