@@ -71,7 +71,7 @@ class Batcher:
         It also updates the peak of pending calls, and notes the end of a round.
         """
         in_flight = max(0, pending - self.held)
-        if self._round_end and self.sent - in_flight >= self._round_end:
+        if self._round_end and self.sent - in_flight >= self._round_end:  # enough calls have completed
             self._slow = now - self._round_began >= SLOW_SECONDS_EACH * max(self._peak, HOLD_CALLS_MIN)
             self._previous_peak = self._peak
             self._peak = 0

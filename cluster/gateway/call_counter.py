@@ -59,6 +59,7 @@ class CallCounter:
                 _count_deadlines_as_canceled(counts[key])
         for version, started in self._front.version_stats():
             self._add_client(counts, version, started)
+        # JSON calls report no client version. Their counts are listed by method number, as the edge's are.
         json = [self._json.rows[number][STARTED] if number in self._json.rows else 0 for number in range(256)]
         self._add_client(counts, "unknown", json)
         return counts

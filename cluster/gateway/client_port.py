@@ -61,7 +61,7 @@ class ClientPort:
         """
         availability = self.availability
         if not has_apply and apply_trouble == NO_TROUBLE:
-            apply_trouble = BEHIND
+            apply_trouble = BEHIND  # an apply process that has not responded yet cannot serve
         availability.update(now, status, apply_trouble)
         processes_work = has_apply and not availability.is_raft_silent and status.trouble in (NO_TROUBLE, WAL_STALLED)
         self.renews_leases = processes_work and not (availability.is_disk_full or availability.waits)

@@ -229,6 +229,7 @@ def _join(name: bytes, lease: int, value: bytes | None) -> Steps[_Entry]:
     own = pb.RequestOp(request_range=pb.RangeRequest(key=key))
     oldest.request_range.keys_only = True
     own.request_range.keys_only = True
+    # Create the key, or else rewrite it and read its create revision. Both branches read the queue's oldest key.
     request = pb.TxnRequest(compare=[_created_at(key, 0)], success=[create, oldest], failure=[update, oldest, own])
     done: pb.TxnResponse = yield ApplyCall(Method.TXN, request)
     created = done.header.revision if done.succeeded else done.responses[2].response_range.kvs[0].create_revision
@@ -250,6 +251,7 @@ def _wait_for_turn(entry: _Entry, if_gone: str) -> Steps[pb.ResponseHeader]:
     )
     while (older := (yield _read(previous))).kvs:
         yield from _wait_for_delete(older.kvs[0].key, older.header.revision + 1)
+    # No older key is left. The call's own key may have gone meanwhile, for example with its lease.
     found: pb.RangeResponse = yield _read(pb.RangeRequest(key=entry.key))
     if not found.kvs or found.kvs[0].create_revision != entry.created:
         raise failure(if_gone)

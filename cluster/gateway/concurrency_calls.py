@@ -118,6 +118,7 @@ class ConcurrencyCalls:
             self._update_pause(operation)
 
     def _update_pause(self, operation: _Operation) -> None:
+        # A watch is paused above QUEUE_BYTES, and then stays paused until its queue is empty.
         paused = operation.blocked or operation.queued > (0 if operation.paused else QUEUE_BYTES)
         if operation.watch and paused != operation.paused:
             operation.paused = paused
@@ -137,6 +138,7 @@ class ConcurrencyCalls:
         operation.read = 0
         try:
             step = resume()
+            # Handle the steps that need no waiting: raise a pending cancellation, and send stream messages.
             while True:
                 if operation.cancelled and not operation.notified and not (isinstance(step, ApplyCall) and step.needed):
                     step = operation.steps.throw(self._cancelled(operation))
@@ -240,7 +242,7 @@ class ConcurrencyCalls:
 
         def step() -> None:
             operation.queued -= len(body)
-            if operation.watch == watch:
+            if operation.watch == watch:  # otherwise the operation has closed that watch meanwhile
                 self._handle_watch_response(operation, status, body)
             self._update_pause(operation)
 
@@ -257,6 +259,7 @@ class ConcurrencyCalls:
         response = pb.WatchResponse.FromString(body)
         if response.canceled:
             self._unwatch(operation)
+            # A compaction is no error: the operation gets the response, and reads the keys again.
             if not response.compact_revision:
                 self._throw(operation, failure(response.cancel_reason))
                 return

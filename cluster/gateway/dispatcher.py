@@ -114,6 +114,7 @@ class Dispatcher:
             slot = self.internal.tokens["apply"].slot(token)
             self._outgoing.to_apply.append(wire.encode(method, Kind.STREAM_OPEN, slot, id, payload))
         elif id & INTERNAL:
+            # A JSON call: the edge does not know it, so its response must come back to this process.
             sent = self.internal.call(method, payload, lambda status, body: self._reply(id, status, body), token, id)
             self._forwarded[id] = method, sent
             self.internal.report_size(sent, lambda size: self.responses.announce(id, size))
@@ -150,6 +151,7 @@ class Dispatcher:
         if method == Method.WATCH:
             self.watches.begin(id, token)
         else:
+            # The edge serves a keep-alive stream directly only if it is gRPC and has no metadata, such as a token.
             self.keepalives.begin(id, token, direct=not (flags or id & INTERNAL))
 
     def _token(self, id: int, flags: int, sent: bytes) -> bytes:
@@ -230,6 +232,7 @@ class Dispatcher:
         `method` is the method of a gRPC call. It is needed because gRPC calls that are forwarded to apply are not
         tracked here.
         """
+        # A call that still waits for a leader check was never sent to apply. A JSON call has another id there.
         if self._waiting.pop(id, None) is None:
             self.internal.cancel(*self._forwarded.pop(id, (method, id)))
         self.leader.forget(id)
@@ -319,6 +322,7 @@ class Dispatcher:
     def _on_status(self, status: int, body: bytes) -> None:
         response = pb.StatusResponse() if status else pb.StatusResponse.FromString(body)
         known = self.leader.known = response.leader != 0
+        # Any response, even an error, shows that apply runs, except the one that `on_lost` makes up.
         self.has_apply = body != CONNECTION_LOST.text.encode()
         self.cluster_version = response.cluster_version or self.cluster_version
         callbacks = self._leader_callbacks
@@ -334,7 +338,7 @@ class Dispatcher:
     def end_open_streams(self, *, except_keepalives: bool) -> None:
         """End the streams, lock calls and election calls that could stay open indefinitely.
 
-        Other calls finish or time out.
+        With `except_keepalives`, LeaseKeepAlive streams stay open. Other calls finish or time out.
         """
         self.stop()
         self.watches.dismiss_all(errors.Stopped())

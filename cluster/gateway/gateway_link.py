@@ -100,8 +100,10 @@ class GatewayLink:
         """
         for _ in range(self._ticker.overdue()):
             yield Tick()
+        # The frames that the relay has read but not forwarded come before those still in the sockets.
         responses = self._relay.pending_frames(self._apply)
         events = self._relay.pending_frames(self._watch)
+        # After a disconnect, all remaining frames are yielded before it is reported.
         apply_lost = self._sockets.disconnected(self._apply)
         watch_lost = self._sockets.disconnected(self._watch)
         events += [frame for (frame,) in self._take(self._watch, everything=watch_lost)]

@@ -3,7 +3,7 @@
     etcd clients ──▶ edge (C) ──calls────▶ apply       plain calls: whole batches, unchanged in both directions
                         │     ◀─responses
                         ├──other calls, streams──▶ Dispatcher      cluster/gateway/dispatcher.py
-                        └──bytes of HTTP/1.1─────▶ JsonGateway     JSON, /health and the like: cluster/http
+                        └──bytes of HTTP/1.1─────▶ JsonGateway     JSON, /health and the like: cluster/gateway/http/
 
 The gateway's only state is the calls and streams in flight. If it exits, connections break and clients reconnect. If
 apply or watch exits or hangs, all calls in flight there fail with etcd's "connection lost" error, which etcd's
@@ -187,6 +187,7 @@ class Gateway:
         account for most of an idle gateway's CPU time."""
         if not (self._ticks and self._is_settled and self.json.unused):
             return 0
+        # The tick of the next status request must not be late.
         return min(DEFERRED_TICKS_MAX, self._status_ticks - 1 - self._ticks % self._status_ticks)
 
     @property
@@ -224,7 +225,7 @@ class Gateway:
             else:
                 self._tick()
         while self._hanging:
-            self.link.reconnect(self._hanging.pop())
+            self.link.reconnect(self._hanging.pop())  # allowed only after `receive` has yielded everything
         if not self._port.serves:
             self._update_port()
         if self._streams_deadline is not None:
@@ -266,6 +267,11 @@ class Gateway:
     # ---- events of the edge
 
     def _on_events(self, batch: Batch) -> None:
+        """Pass each event of the edge to the components that it concerns.
+
+        An event's payload, and then its extra bytes such as a token, are in `batch.data`. For a new call or stream,
+        `status` holds its flags (native/src/edge/edge.h).
+        """
         data = batch.data
         dispatcher = self.dispatcher
         for id, _, start, length, extra_length, kind, method, status in batch.events:
@@ -305,8 +311,9 @@ class Gateway:
                 self._outgoing.open_client(id, address)
                 account = b"user " + user if user else address
                 self._jobs.open(id, account.decode("latin-1"))
+                # In this event, `status` is the connection's protocol, and `method` its kind of TLS.
                 if status == edge.HTTP1:
-                    if method != edge.PLAIN:
+                    if method != edge.PLAIN:  # a plain connection is added with its first bytes instead
                         self.json.event(id, kind, b"")
                 elif method == edge.TLS_USER:
                     dispatcher.certificates.opened(id, user)
@@ -346,6 +353,7 @@ class Gateway:
 
     def _on_lost(self, process: str) -> None:
         if process == "apply":
+            # Fail the gRPC calls that only the edge tracks: those of every method but Watch.
             self.front.fail(CONNECTION_LOST.code, CONNECTION_LOST.text, bytes(wire.METHODS.keys() - {Method.WATCH}))
             self.await_apply()
         self.dispatcher.on_lost(process)
@@ -359,6 +367,10 @@ class Gateway:
     # ---- time
 
     def _tick(self) -> None:
+        """Run the timers, detect a hung apply or watch process, and update the metrics and the client port's mode.
+
+        It also asks apply regularly whether there is a leader. A request without a response shows that apply hangs.
+        """
         self._ticks += 1
         self.json.tick()
         for process in self._outgoing.tick():
@@ -487,6 +499,7 @@ def main(argv: Sequence[str]) -> int:
     process.freeze_heap()
     heap = Heap()
     while not process.stopping:
+        # C code may forward calls by itself, unless they would overtake queued ones or clients are refused.
         relayed = gateway.has_sent_all and not gateway.dispatcher.refuses
         calls = link.wait(ms_max=gateway.wait_ms, relayed=relayed, deferred_ticks=gateway.deferred_ticks)
         gateway.count_relayed(calls)
@@ -496,6 +509,7 @@ def main(argv: Sequence[str]) -> int:
     metrics.serving.set(False)
     gateway.drain()
     deadline = time.monotonic() + DRAIN_SECONDS
+    # Run until the edge has closed its connections. Lock calls get until `deadline` to withdraw their keys.
     while front.drain(DRAIN_SECONDS) or (len(gateway.dispatcher.concurrency) and time.monotonic() < deadline):
         link.wait(ms_max=min(gateway.wait_ms, RETRY_MS), relayed=False)
         gateway.turn()

@@ -182,6 +182,7 @@ class InternalCalls:
             return False
         ended = record.kind == Kind.STREAM_CLOSE
         callback = self._watches.pop(record.id) if ended else self._watches[record.id]
+        # The end of a stream is always reported as an error, even if its record has no status.
         callback(record.status or (CONNECTION_LOST.code if ended else 0), record.payload)
         return True
 

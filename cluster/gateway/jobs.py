@@ -98,6 +98,7 @@ class Jobs:
             self.scheduler.disconnect(account)
 
     def new(self, id: int, step: Callable[[], bool]) -> Job:
+        """Create a job for the connection in the upper 32 bits of `id`. The job runs after its first `wake`."""
         connection = id >> 32
         share = self._shares.get(connection)
         if share is None and connection in self._accounts:

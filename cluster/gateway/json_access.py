@@ -91,7 +91,10 @@ def _client_certificate_refusal(tls: Tls) -> str:
 
 
 def _accepts_own_certificate(tls: Tls, *, skips_search: bool = False) -> bool:
-    """Whether the client port accepts --cert-file as a client certificate, tested by a local TLS handshake."""
+    """Whether the client port accepts --cert-file as a client certificate, tested by a local TLS handshake.
+
+    With `skips_search`, only the certificate chain that OpenSSL chooses is tried, and not the others that Go would try.
+    """
     import ssl  # imported lazily: few nodes get here
 
     near, far = socket.socketpair()

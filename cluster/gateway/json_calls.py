@@ -69,6 +69,7 @@ class JsonCalls:
         """The earliest time at which the client of a request that arrives now may consider it timed out."""
         if timeout_seconds is None:
             return inf
+        # The margin is 2 % of the timeout, plus the request's travel time.
         margin = timeout_seconds / 50 + min(timeout_seconds / 10, TRANSIT_SECONDS)
         return self._clock() + timeout_seconds - margin
 
@@ -85,12 +86,12 @@ class JsonCalls:
         self.end(id, Code.CANCELLED if id in self._waiting_since else Code.DEADLINE_EXCEEDED)
 
     def end(self, id: int, status: int, *, timed: bool = True) -> None:
-        """Count the end of a call, unless it has been counted."""
+        """Count the end of a call, unless it has been counted. Its latency is recorded only if `timed` is set."""
         if id not in self._in_flight:
             return
         row, began = self._in_flight.pop(id)
         seconds = self._waiting_since.pop(id, self._clock()) - began
-        row[ENDED.start + (status if status <= 16 else 2)] += 1
+        row[ENDED.start + (status if status <= 16 else 2)] += 1  # a code that gRPC lacks counts as Unknown
         if timed:
             row[LASTED.start + bisect_left(BOUNDS_SECONDS, seconds)] += 1
             row[LASTED_MS] += round(1000 * seconds)

@@ -54,6 +54,10 @@ class _Queue:
         self.since = 0
 
     def flush(self, records: list[bytes], tick: int) -> None:
+        """Send the waiting frames, and then `records`, which it empties. What the socket does not accept stays queued.
+
+        The announcements of new and closed client connections are sent with the records.
+        """
         frames = self.frames
         while frames and self._send(frames[0]):
             self.size = self.size - len(frames.popleft())
@@ -139,10 +143,12 @@ class Outgoing:
         self._pending = count
 
     def flush(self) -> None:
+        # The held calls are sent when they are due, or ahead of any other record for apply.
         if self._batcher.ready(self._pending, self._clock()) or self.to_apply:
             self.to_apply[:0] = self._batcher.release()
         if self.to_apply or self._apply.size:
             self._apply.flush(self.to_apply, self._ticks)
+        # Watch need not learn of connections that closed without having sent it anything.
         if not self.to_watch:
             self._watch.clients.drop_transient()
         if self.to_watch or self._watch.size:

@@ -43,7 +43,7 @@ class _Call:
         self.snapshot = 0  # the snapshot's id in apply
         self.requested = True  # a request to apply is pending
         self.blocked = False
-        self.remaining = -1  # bytes before the checksum
+        self.remaining = -1  # bytes still to come before the checksum; -1 until the first data has arrived
 
 
 class SnapshotStreams:

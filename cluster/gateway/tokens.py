@@ -25,6 +25,7 @@ _BEARER = b"bearer "
 def strip_bearer(token: bytes) -> bytes:
     """The value of the `token` or `authorization` metadata, without the "Bearer " prefix."""
     start = len(_BEARER) if token[: len(_BEARER)].lower() == _BEARER else 0
+    # An oversized token is cut, but keeps one byte too many, so that it is still rejected.
     return token[start : start + TOKEN_BYTES_MAX + 1]
 
 

@@ -54,6 +54,8 @@ class _Shared:
         """Add the events of the shared record frame[start:end], after sending earlier ones that it cannot join."""
         (count,) = SHARED_HEAD.unpack_from(frame, start)
         at = start + SHARED_HEAD.size
+        # The record lists its watchers (stream id and watch id, 8 bytes each), then has the header field (tag, length,
+        # body), then the events.
         header = at + 16 * count
         events = header + 2 + frame[header + 1]  # a header has fewer than 128 bytes
         watchers = frame[at:header]
@@ -97,6 +99,7 @@ def route_watch_frame(frame: bytes, front: Front, dispatcher: Dispatcher) -> Non
     for method, kind, status, id, start, end in record_headers(frame):
         if kind != Kind.STREAM_SHARE:
             shared.send()
+        # The edge cannot handle this record. Give it the records before this one first, to keep the order.
         if kind == Kind.STREAM_SHARE or kind == BOOKMARK or id & INTERNAL:
             if run < start - wire.HEADER.size:
                 front.deliver(frame[run : start - wire.HEADER.size])

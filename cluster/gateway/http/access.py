@@ -38,6 +38,7 @@ class Access(NamedTuple):
             return None
         host = headers.get("host", "")
         name, colon, port = host.rpartition(":")
+        # Strip the port, unless the last colon is part of an IPv6 address without brackets.
         if colon and port.isdecimal() and not (":" in name and not name.startswith("[")):
             host = name.strip("[]")
         return None if host in self.hosts else host

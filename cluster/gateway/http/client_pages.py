@@ -109,6 +109,7 @@ class ClientPages:
         succeeded: Callable[[bytes], Any],
         failed: Callable[[str], Any],
     ) -> None:
+        """Call apply, and resume the page with `succeeded(payload)`, or `failed(text)` after an error or timeout."""
         self._last_call += 1
         number = self._last_call
         self._calls[number] = request, failed
@@ -121,6 +122,7 @@ class ClientPages:
         self._internal.call(method, message, on_response, self._internal.node)
 
     def tick(self) -> None:
+        """Resume the pages whose metrics have arrived, whose call has timed out, or whose readiness wait is over."""
         self._metrics.collect()
         self._ticks += 1
         for number in [number for number, (request, _) in self._calls.items() if request.deadline <= self._ticks]:

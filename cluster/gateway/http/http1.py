@@ -185,6 +185,7 @@ class _Connection:
 
     def _limit(self) -> None:
         """Enforce the limits on buffered input, by rejecting a request, pausing the connection or closing it."""
+        # All connections together hold too much, and this one contributes.
         if self.connections.held > SIZES.arriving and self.held:
             if self.upgraded:
                 self.connections.report_limit()
@@ -193,6 +194,7 @@ class _Connection:
                 self.connections.refuse_largest(self)
         if self.closing:
             return
+        # Limit this connection's read-ahead. It includes the parser's buffer while that waits for a response.
         if self.unparsed + (len(self.http.trailing_data[0]) if self._is_waiting else 0) <= PIPELINED_BYTES_MAX:
             self._pause(False)
         elif self.response is not None and self.response.started and self.complete:
@@ -245,6 +247,7 @@ class _Connection:
     def _feed(self) -> None:
         collects = self.handler is not None and not self.handler.endless
         data = self._slice(BODY_SLICE_BYTES if collects else SLICE_BYTES)
+        # Empty data means that the client has closed its sending side, which ends a stream.
         if data or not self._is_streaming:
             self.http.receive_data(data)
         else:
@@ -289,7 +292,7 @@ class _Connection:
         self.is_http_1_1 = event.http_version >= b"1.1"
         self.response = response = _Response(self, request)
         handler = self.connections.route(request, response)
-        if self.response is response:
+        if self.response is response:  # otherwise routing has already ended the request
             self.handler = handler
 
     @property
@@ -327,6 +330,8 @@ class _Connection:
         self.connections.to_edge(edge.WRITE, self.id, data)
 
     def upgrade(self, handler: Callable[[RawConnection], RequestHandler]) -> None:
+        """Switch the connection to another protocol. `handler` creates the object that gets all further input,
+        including what the HTTP parser has already buffered."""
         pipelined = self.http.trailing_data[0]
         self.response = None
         self.upgraded = True
@@ -500,6 +505,8 @@ class Connections:
             connection.held or connection.closing or connection.idle_at == connection.received
         ):
             connection.idle_at = connection.received
+            # The edge may close an idle connection for a new one. It ignores this notice if `received` shows
+            # that more input has arrived since.
             self.to_edge(edge.IDLE, connection.id, status=connection.received & 0xFFFF)
         head = state is h11.IDLE and connection.held > 0 and not connection.blocked
         body = state is h11.SEND_BODY and not (handler is not None and handler.endless)

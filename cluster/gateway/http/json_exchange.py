@@ -195,6 +195,7 @@ class _Exchange:
         if kind == edge.SEND:
             return
         line = error_line(status, body.decode("utf-8", "replace")) if status else b""
+        # Before the response has begun, an error can still set the HTTP status. Later it is the last line.
         if status and not output.streaming:
             self._refuse(status_of(status), line)
             return
@@ -238,6 +239,10 @@ class Unary(_Exchange):
             self.job.wake()
 
     def _step(self) -> bool:
+        """Decode up to STEP_VALUES values of the request, and dispatch the call when it is complete.
+
+        Later steps write the response. Returns whether the job can continue at once.
+        """
         if self._decoding is None:
             return super()._step()
         request, steps = self._decoding
@@ -260,7 +265,7 @@ class Unary(_Exchange):
         if self._path in STREAMS:
             super()._on_response(kind, status, body)
         elif kind == edge.PART:
-            self._hold(memory_of(status))
+            self._hold(memory_of(status))  # a large response is announced, and `status` is its size
         elif status:
             self._fail(status, body.decode("utf-8", "replace"))
         elif self._output is not None:
@@ -300,6 +305,7 @@ class Stream(_Exchange):
         context = self._context
         try:
             for text in self._splitter.feed(chunk):
+                # The commas approximate the number of values, without parsing.
                 if text.count(b",") > STREAM_VALUES_MAX:
                     raise BadJson("json: too many values")
                 payload = message_of(text, kind).SerializeToString()
@@ -326,6 +332,7 @@ class Stream(_Exchange):
             self._dispatcher.on_stream(self._id, self._method, self._metadata.flags, self._metadata.token)
 
     def _on_bad_input(self, text: str) -> None:
+        """Ignore all further input. A stream that has begun is half-closed, and one that has not fails with `text`."""
         self._splitter = JsonSplitter()
         self._ignore_input = True
         if self._id:

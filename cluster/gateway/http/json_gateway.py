@@ -200,6 +200,7 @@ class JsonGateway:
         self.dispatcher.jobs.later(id, lambda: self._feed(id, body, 0))
 
     def _feed(self, id: int, body: bytes, at: int) -> None:
+        """Give the handler of an HTTP/2 request its body from offset `at` on. A stream gets one slice in each step."""
         if id not in self._http2:
             return
         handler = self._http2[id][0]
@@ -226,6 +227,7 @@ class JsonGateway:
         self.deadlines.tick()
 
     def route(self, request: Request, response: ResponseWriter) -> RequestHandler:
+        """The handler for a request: a JSON call, a WebSocket, a page such as /health, or a refusal."""
         path = pages.clean(request.target.partition("?")[0])
         for old in ("/v3beta/", "/v3alpha/"):
             if path.startswith(old):
@@ -235,6 +237,7 @@ class JsonGateway:
             return AfterBody(lambda: response.respond(421, _misdirected(refused_host), TEXT, _NO_SNIFF))
         if request.method == "OPTIONS":
             return AfterBody(lambda: response.respond(200, b"", ""))
+        # Hello is served even with the JSON API off: native clients use it to find the native port.
         if not path.startswith("/v3/") or not (self._json_api or path == "/v3/kvorum/hello"):
             return AfterBody(lambda: self._pages.get(request.method, request.target, response))
         if self._refuses(path):

@@ -195,6 +195,7 @@ class Output:
         work = 0
         while queue and not self._blocked:
             text = queue[0]
+            # Before writing more, let the edge report whether the client still reads.
             if self._written >= PIECE_BYTES:
                 self._jobs.after_poll(self._job)
                 break
@@ -203,6 +204,7 @@ class Output:
             if text.rest is not None:
                 text.convert()
                 if self._hold is not None and text.rest is not None:
+                    # Lower the charge as the conversion advances, but not below the size of the text so far.
                     self._hold(max(text.memory - text.size // 4, text.size))
             if text.rest is not None:
                 return True
@@ -213,6 +215,7 @@ class Output:
     def _write(self, text: Text) -> None:
         """Write the next piece of `text`, the first in the queue. After its last piece, remove it from the queue."""
         piece = text.pieces[self._at]
+        # A unary response is not shared, so its pieces are freed, and its charge lowered, as they are written.
         if self._hold is not None and self._at:
             text.pieces[self._at] = b""
             self._hold(text.size - self._at * PIECE_BYTES)

@@ -61,6 +61,7 @@ def _runs(data: bytes, kind: type[Message], at: int, end: int) -> Generator[byte
     """
     runs: dict[int, list[Run]] = {}
     fields = kind.DESCRIPTOR.fields
+    # The fields that are lists of KeyValues. C converts their records at once; other runs are only delimited here.
     lists = [one.number for one in fields if one.message_type is KeyValue.DESCRIPTOR and is_repeated(one)]
     while at < end:
         number = _varint(data, at)[0] >> 3
@@ -85,6 +86,7 @@ def _run(data: bytes, start: int, end: int) -> Run:
             length = _varint(data, body)[1] - body
         else:
             length = 8 if tag & 7 == _FIXED64 else 4
+        # `payload` is 0 at the first record, which belongs to the run whatever its size.
         if payload and (tag != first_tag or body + length - start > SLICE_BYTES):
             break
         payload = payload or body
@@ -128,7 +130,7 @@ def _single(
 
 def _list(data: bytes, kind: type[Message], field: Field, runs: list[Run], head: bytes) -> Generator[bytes, None, bool]:
     """Yield `head` and the JSON array of a repeated field. Returns False, without any text, if it has no items."""
-    before = head + b"["
+    before = head + b"["  # the text before the next item; a comma once an item was written
     runs.reverse()
     while runs:
         run = runs.pop()  # its text is needed only once

@@ -113,6 +113,7 @@ class WebSocket:
         self._rest = 0  # bytes still to write of the current line
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
         self._handler = route(request, self)
+        # Such a handler only sends an error at the end of the body, which a WebSocket never reaches.
         if isinstance(self._handler, AfterBody):
             self._handler.end()
 
