@@ -201,6 +201,7 @@ class AuditFile:
         if not data:
             return
         self._dequeued += len(data)
+        # If a failed write has left half a line, end it, so that the next line stays readable.
         separator = b"\n" if self._torn else b""
         data = separator + data
         written = 0
@@ -213,6 +214,7 @@ class AuditFile:
         except OSError as error:
             self._torn = self._torn or written > 0
             self._error = error.strerror or str(error)
+            # Count the lines that were not written completely. The separator is not a line.
             self._lost += data.count(b"\n", max(written, len(separator)))
 
     def _report(self) -> None:

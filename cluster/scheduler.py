@@ -43,10 +43,10 @@ class Share:
         self.active = False
         """Whether this share has work: it is in its parent's `ready`, or its step is running."""
         self.ready: list[tuple[float, int, Share]] = []
-        self.tag = 0.0
-        self.now = 0.0
-        self.is_new = False
-        self.woken = False
+        self.tag = 0.0  # its virtual time; of the children with work, the one with the lowest runs next
+        self.now = 0.0  # the tag at which its idle children begin when they get work
+        self.is_new = False  # it began at its parent's `now`, and has not had a step since
+        self.woken = False  # `wake` was called since its last step began
 
 
 class Scheduler:
@@ -121,6 +121,7 @@ class Scheduler:
         while parent is not None:
             parent.now = max(parent.now, share.tag)
             if share.is_new:
+                # Newcomers begin at `now`, so it must advance, or a stream of them would starve the other shares.
                 parent.now += cost / (len(parent.ready) + 1)
             share.tag += cost
             share.seconds += cost

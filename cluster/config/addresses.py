@@ -160,6 +160,7 @@ def _check_distinct(settings: Mapping[str, Sequence[Url]]) -> None:
     """Raise ConfigError if two listeners share an address. Only a port for etcd's clients can serve http and https."""
     every = [(setting, url) for setting, urls in settings.items() for url in urls if url.port or url.path]
     for (earlier, one), (setting, other) in itertools.combinations(every, 2):
+        # Duplicates were removed, so if these two share a port, they are its http and https URLs.
         if setting == earlier and setting.startswith("listen-client-") and one.host == other.host and not one.path:
             continue
         overlap = one.host == other.host or WILDCARD in (one.host, other.host)

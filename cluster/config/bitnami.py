@@ -76,11 +76,13 @@ class Bitnami:
             if exists(file) and (members := variables.get("ETCD_INITIAL_CLUSTER")):
                 values["initial-cluster"] = members  # Bitnami writes it into the file
             values |= _from_cfg(self._cfg, warn)
+            # Apply KVORUM_* and the flags again, to override the file and ETCD_CFG_*. They were warned of above.
             kvorums = {name: text for name, text in variables.items() if name.startswith("KVORUM_")}
             values |= sources.gather(flags, kvorums, _ignore)
             _check_not_weakened(before, values, f"{file} or ETCD_CFG_*")
         else:
             _check_unused("ETCD_CFG_*", _from_cfg(self._cfg, _ignore), values, "Remove CFG_ from the names", warn)
+        # Check the configuration files that were not read: all of these, except `file` if it was used above.
         for other in dict.fromkeys((file, CONF / "etcd.yaml", CONF / "etcd.conf.yml")):
             if other != file or has_file or not self._is_standalone:
                 _check_unused_file(other, values, sources.named_file(flags, variables), warn)
@@ -134,6 +136,7 @@ class Bitnami:
                 "set ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379"
             )
         listeners = (text for name, text in values.items() if name.startswith("listen-"))
+        # The native port is left alone if another listener has its number, as kubeadm's metrics do.
         is_taken = any(re.search(rf":{NATIVE_PORT}(?![\w:\]])", text) for text in listeners)
         return _CLIENT_PORT | (_NATIVE_PORT if self._is_standalone and not is_taken else {})
 

@@ -66,6 +66,7 @@ def _cluster(found: Mapping[tuple[str, int], str], values: Mapping[str, str], do
         or BY_NAME["listen-peer-urls"].default
     )
     host, _, port = peer.partition("://")[2].rstrip("/").rpartition(":")
+    # Find this member's record: by its literal host and port, or else by the addresses that they resolve to.
     own = [record for record in found if record == (host, int(port or 0))] if port.isdecimal() else []
     if not own:
         here = _addresses(host, port)
@@ -77,6 +78,7 @@ def _cluster(found: Mapping[tuple[str, int], str], values: Mapping[str, str], do
         )
     name = values.get("name") or BY_NAME["name"].default
     urls = {record: f"{scheme}://{record[0]}:{record[1]}" for record, scheme in found.items()}
+    # The records have no member names, so each other member is named by its HOST:PORT.
     members = [f"{name if record in own else urls[record].partition('//')[2]}={url}" for record, url in urls.items()]
     return {"initial-cluster": ",".join(members), "initial-advertise-peer-urls": urls[own[0]]}
 

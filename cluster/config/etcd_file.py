@@ -69,6 +69,7 @@ def read(path: str, content: bytes, warn: Warn) -> dict[str, str]:
 def _root(path: str, content: bytes) -> yaml.Node | None:
     """Parse the file, and return its first YAML document; None if that is empty. Raises ConfigError."""
     try:
+        # Check the depth first, with the event parser: building a deeper document could overflow the C stack.
         depth = 0
         for event in yaml.parse(content, Loader=_LOADER):
             depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
@@ -111,7 +112,7 @@ def _entries(node: yaml.Node | None, seen: set[int]) -> dict[str, yaml.Node]:
     for key, value in node.value:
         if key.value == "<<":
             merged = value.value if isinstance(value, yaml.SequenceNode) else [value]
-            for mapping in reversed(merged):
+            for mapping in reversed(merged):  # the first of several merged mappings wins
                 found |= _entries(mapping, seen)
         elif isinstance(key, yaml.ScalarNode):
             found[key.value.lower()] = value
@@ -139,6 +140,7 @@ def _text(path: str, key: str, node: yaml.Node) -> str | None:
     if etcd_settings.is_boolean(name):
         return _BOOLEANS.get(text.lower(), text)
     is_duration = etcd_settings.is_duration(name)
+    # A setting with a numeric default is a number: normalize 8e9 and 1_000. A bare duration is in nanoseconds.
     if is_duration or (name in BY_NAME and BY_NAME[name].default.isdecimal()):
         if _FLOAT.fullmatch(text) and (value := float(text.replace("_", ""))).is_integer():
             text = str(int(value))

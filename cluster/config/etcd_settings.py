@@ -234,6 +234,7 @@ def translate(name: str, text: str, given: str, warn: Warn, *, strict: bool) -> 
     if name in _NEEDLESS:
         warn(f"{given} has no effect: {_NEEDLESS[name]}")
         return {}
+    # The remaining settings accept one value silently. Any other is refused, or causes a warning.
     accepted, why = (_REFUSED | _REMOVED | _FIXED)[name]
     if text and _BOOLEANS.get(text.lower(), text.lower()) != accepted:
         if name in _REFUSED or (name in _REMOVED and strict):
@@ -250,6 +251,7 @@ def _gates(text: str, given: str, warn: Warn) -> dict[str, str]:
         if gate != "AllAlpha" and gate not in _GATES:
             raise ConfigError(f"{given}: {gate!r} is not one of AllAlpha, {', '.join(_GATES)}")
         label = f"feature-gates {gate}"
+        # Normalize the value to "true" or "false". `boolean` takes a function that looks the value up.
         gates[gate] = str(boolean(label, {label: value}.__getitem__)).lower()
     if gates.pop("AllAlpha", "") == "true":
         gates = dict.fromkeys(_ALL_ALPHA, "true") | gates

@@ -81,7 +81,7 @@ def needs_certificate(config: NodeConfig, url: str) -> bool:
 
 
 def advice(config: NodeConfig, *, at_metrics_port: bool = False) -> bytes:
-    """The error text for a native client that has no CURVE key, or that has connected to the metrics port by mistake.
+    """The error text for a native client that has no CURVE key or, with `at_metrics_port`, has dialled that port.
 
     If the client can correct that itself, an encoded Referral with the right address or key file follows the text.
     """

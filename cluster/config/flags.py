@@ -29,7 +29,7 @@ def for_argparse(words: Sequence[str]) -> list[str]:
         word = rest.pop()
         flag = _FLAG.fullmatch(word)
         if flag is None or word == "-h":
-            if rest or word != "--":
+            if rest or word != "--":  # a final "--" is dropped
                 found.append(word)
             continue
         name, value = flag.groups()

@@ -58,7 +58,10 @@ def address(url: str) -> tuple[int, str | tuple[Any, ...]]:
 
 
 def bound(url: str, *, reuse_port: bool = False) -> socket.socket:
-    """A socket that is bound to `url`, and does not listen yet. Raises OSError."""
+    """A socket that is bound to `url`, and does not listen yet. Raises OSError.
+
+    With `reuse_port`, other processes can bind the same TCP port (SO_REUSEPORT).
+    """
     family, where = address(url)
     everywhere = not isinstance(where, str) and where[0] in (WILDCARD, "::", "*")
     if everywhere:
@@ -82,7 +85,7 @@ def bound(url: str, *, reuse_port: bool = False) -> socket.socket:
 
 
 def listening(url: str, backlog: int, *, reuse_port: bool = False) -> socket.socket:
-    """A socket that listens on `url`. Raises OSError."""
+    """A socket that listens on `url`. With `reuse_port`, other processes can share its TCP port. Raises OSError."""
     listener = bound(url, reuse_port=reuse_port)
     try:
         listener.listen(backlog)
@@ -93,7 +96,10 @@ def listening(url: str, backlog: int, *, reuse_port: bool = False) -> socket.soc
 
 
 def check_free(url: str, *, reuse_port: bool = False) -> None:
-    """Check that a socket can be bound to `url` now. Raises OSError if not."""
+    """Check that a socket can be bound to `url` now. Raises OSError if not.
+
+    With `reuse_port`, a port counts as free if its other users have set SO_REUSEPORT too.
+    """
     bound(url, reuse_port=reuse_port).close()
     close_all([url])
 

@@ -63,7 +63,7 @@ def rotation(get: Get, outputs: tuple[str, ...], warn: Warn) -> Rotation | None:
         if name not in _ROTATION:
             warn(f"--log-rotation-config-json: {key!r} is ignored: it is not one of {', '.join(_ROTATION)}")
         elif type(value) is type(_ROTATION[name]):
-            options[name] = max(value, _ROTATION[name])
+            options[name] = max(value, _ROTATION[name])  # a negative number counts as 0
         elif value is not None:
             expected = "true or false" if isinstance(_ROTATION[name], bool) else "a whole number"
             raise ConfigError(f"--log-rotation-config-json: {key!r} is {value!r}: expected {expected}")

@@ -247,7 +247,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
     values, has_peer_port = peer_sockets.without_sockets(values, warn)
     moved = addresses.moved_ports(values)
     defaults = etcd_settings.DEFAULTS | {setting.name: moved.get(setting.name, setting.default) for setting in SETTINGS}
-    get = {name: values.get(name, default) for name, default in defaults.items()}.__getitem__
+    get = {name: values.get(name, default) for name, default in defaults.items()}.__getitem__  # value or default
     name = _name(get("name"))
     data_dir = os.path.abspath(get("data-dir") or data_names.default_names(name)[0])
     wal_dir = os.path.abspath(get("wal-dir")) if get("wal-dir") else os.path.join(data_dir, "wal")
@@ -354,6 +354,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
 def _name(name: str) -> str:
     """Validate --name, and return it. As in etcd, any string is allowed that is valid in --initial-cluster."""
     encoded = name.encode(errors="replace")
+    # A name that is not valid UTF-8 differs after the round trip, because its bad characters were replaced.
     if not 0 < len(encoded) <= NAME_BYTES_MAX or encoded.decode() != name or set(name) & set(",=\0"):
         raise ConfigError(f"--name {name[:200]!r}: expected 1 to {NAME_BYTES_MAX} bytes of UTF-8 without comma and =")
     return name

@@ -24,6 +24,7 @@ def without_sockets(values: Mapping[str, str], warn: Warn) -> tuple[Mapping[str,
 
     The settings of a member with peers stay as they are, and cluster/config/urls.py refuses their sockets.
     """
+    # For each setting: its comma-separated items, and those of them that are Unix sockets.
     lists = {setting: [part.strip() for part in values.get(setting, "").split(",")] for setting in _SETTINGS}
     sockets = {setting: [part for part in parts if _is_socket(setting, part)] for setting, parts in lists.items()}
     names = {entry.partition("=")[0] for entry in lists[_CLUSTER] if entry}
@@ -35,7 +36,7 @@ def without_sockets(values: Mapping[str, str], warn: Warn) -> tuple[Mapping[str,
         for setting, dropped in sockets.items()
         if dropped
     }
-    has_port = kept.get(_LISTEN) != ""
+    has_port = kept.get(_LISTEN) != ""  # False only if every listen URL was a socket
     warn(
         f"Unix sockets in {' and '.join(f'--{setting}' for setting in kept)} have no effect: members talk over TCP only"
         + ("" if has_port else f". This member has no peer port; before you add another one, set --{_LISTEN} to http")

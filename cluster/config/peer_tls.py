@@ -65,6 +65,7 @@ def resolve(get: Get, *, listens: bool, data_dir: str, warn: Warn) -> PeerTls:
         raise ConfigError("--peer-client-cert-file and --peer-client-key-file go together: one of them is missing")
     automatic = boolean("peer-auto-tls", get) and not certificate
     mutual = boolean("peer-client-cert-auth", get)
+    # The settings that authenticate peers and are set, for a warning if they cannot take effect.
     given = {"trusted-ca-file": ca, "crl-file": crl, "cert-allowed-hostname": hosts, "cert-allowed-cn": name}
     checks = [f"peer-{setting}" for setting, value in (given | {"client-cert-auth": mutual}).items() if value]
     if automatic:  # etcd, too, drops these settings: no CA has signed the members' certificates
@@ -92,7 +93,7 @@ def resolve(get: Get, *, listens: bool, data_dir: str, warn: Warn) -> PeerTls:
     return PeerTls(
         certificate,
         key,
-        client_certificate or ("" if years else certificate),
+        client_certificate or ("" if years else certificate),  # a generated certificate is not presented
         client_key or ("" if years else key),
         ca,
         crl,

@@ -100,6 +100,7 @@ def _translate_source(
       strict: refuse unknown settings.
     """
     values: dict[str, str] = {}
+    # Names with "experimental-" come first, so that a setting's current name overrides them.
     for key in sorted(source, key=lambda key: not name_of(key).startswith("experimental-")):
         name = name_of(key)
         if etcd_settings.is_known(name):
@@ -129,6 +130,7 @@ def _from_file(path: str, flags: Mapping[str, str], warn: Warn) -> dict[str, str
         return _translate_source(
             {key: _as_text(path, key, value) for key, value in toml.items()}, str, label, warn, strict=True
         )
+    # The file is not TOML, so read it as etcd's YAML.
     from cluster.config import etcd_file
 
     values = _translate_source(etcd_file.read(path, content, warn), str, label, warn, strict=False)

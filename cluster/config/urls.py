@@ -32,7 +32,7 @@ def parse_url(setting: str, text: str, more: tuple[str, ...] = ()) -> Url:
     """
     scheme, _, rest = text.strip().partition(":")
     scheme = scheme.lower()
-    if scheme in more and scheme != "https":
+    if scheme in more and scheme != "https":  # unix or unixs
         return Url("", 0, scheme == "unixs", _socket_path(setting, text, rest.removeprefix("//")))
     if not rest.startswith("//") or scheme not in ("tcp", "http", *({"https"} & {*more})):
         hint = ""
@@ -44,6 +44,7 @@ def parse_url(setting: str, text: str, more: tuple[str, ...] = ()) -> Url:
         raise ConfigError(f"--{setting} {text!r}: expected http://HOST:PORT or {other}://HOST:PORT{hint}")
     authority = re.split("[?#]", rest[2:])[0].removesuffix("/")
     host, colon, port = authority.rpartition("@")[2].rpartition(":")
+    # The host is an IPv6 address in brackets, or has neither brackets nor colons.
     if not colon or "/" in authority or not re.fullmatch(r"\[[^][ ]+]|[^][: ]+", host):
         raise ConfigError(f"--{setting} {text!r}: expected HOST:PORT after {scheme}:// and nothing else")
     if not re.fullmatch("[0-9]{0,20}", port) or int(port or 0) > 65535:

@@ -71,6 +71,7 @@ def serve(control: socket.socket) -> list[str]:
                     for lock in locks:
                         os.close(lock)
             if not pid:
+                # In the new fork: undo the server's signal settings, and close its descriptors.
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
                 signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
                 signal.set_wakeup_fd(-1)
@@ -121,9 +122,11 @@ def main(argv: Sequence[str]) -> int:
     gc.collect()
     gc.freeze()  # the collector would write to the pages that the forks share
     gc.enable()
+    # The forks' `die_with_parent` must expect this process as their parent, and not the supervisor.
     os.environ[PARENT] = str(os.getpid())
     try:
         _send(control, why_interpreted=compile.why_interpreted)
+        # `serve` returns only in a fork, so the lines after this `try` statement run there.
         title, module, *arguments = serve(control)
     except ConnectionError:  # seen before the kernel's signal: the forks end with this process
         return 0

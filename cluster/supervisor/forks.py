@@ -107,7 +107,7 @@ class Forks:
                 report = self._receive()
                 if "error" in report:
                     raise OSError(report["error"], os.strerror(report["error"]))
-                if "pid" in report and "code" not in report:
+                if "pid" in report and "code" not in report:  # with a code, it reports the exit of another fork
                     self._failed_starts = 0
                     fork = self._running[report["pid"]] = Fork(self, report["pid"])
                     return fork
@@ -115,6 +115,7 @@ class Forks:
                 server.kill()
                 server.wait()
             self._check_server()
+        # The fork server has ended without starting the process.
         if self._broken:
             raise NoForkServer(Exit.USAGE, f"the installation of kvorum is broken; install it again: {self._broken}")
         self._failed_starts += is_new
@@ -141,6 +142,10 @@ class Forks:
         self._theirs.close()
 
     def _receive(self) -> dict[str, Any]:
+        """Read and return one report of the fork server.
+
+        A fork's exit code or a failed import is recorded. The report of whether the modules are compiled is logged.
+        """
         report: dict[str, Any] = json.loads(self._control.recv(REQUEST_BYTES_MAX))
         self._broken = report.get("broken", self._broken)
         if why := report.get("why_interpreted"):
@@ -152,6 +157,7 @@ class Forks:
         return report
 
     def _check_server(self) -> None:
+        """If the fork server has ended, discard its unread requests, and mark all its forks as killed."""
         if self._server is None or self._server.poll() is None:
             return
         log.error(f"the fork server {describe(self._server.returncode)}, and with it the processes of this node")

@@ -89,7 +89,10 @@ class ManagedProcess:
         self._failures = 0
 
     def ended(self, ran_seconds: float, *, failed: bool) -> float:
-        """Record the end of a run, or a start that failed. Returns the pause before the next start."""
+        """Record the end of a run, or a start that failed. Returns the pause before the next start.
+
+        With `failed`, it counts towards a crash loop. A run of STEADY_SECONDS first resets that count.
+        """
         self._failures = (0 if ran_seconds >= STEADY_SECONDS else self._failures) + failed
         return self.backoff.pause(ran_seconds)
 
@@ -194,6 +197,7 @@ class ProcessManager:
         self._wakeup = reader
         self._selector.register(reader, selectors.EVENT_READ, None)
         signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
+        # Only a signal with a handler is written to the wake-up pipe.
         signal.signal(signal.SIGCHLD, lambda number, frame: None)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self._on_stop_signal)

@@ -79,7 +79,11 @@ They listen on that port or advertise it.
 
 
 class CannotMove(Exception):
-    """Raised when the node has lost its run directory or a port, and cannot get a new one."""
+    """Raised when the node needs a new run directory or new ports, and cannot get them.
+
+    It needs a run directory after the old one was removed, or after --auto-join has changed the member's identity. It
+    needs ports after another node has asked for its own.
+    """
 
 
 def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str] = ()) -> int:
@@ -154,17 +158,20 @@ class Supervisor:
         run_dir.missing()  # records the present files, so that their removal is noticed
 
     def run(self) -> int:
+        """Run the one-off jobs, and then the node's processes until the node must stop. Returns the exit code."""
         self._manager.repeat(Renewal(self.config, self._environment, lambda: self._node_json).poll)
         try:
             for job in self._preparations():
                 launcher.run(job, self.config, self._environment)
         except launcher.NodeEnds as ended:
             return ended.code
+        # Ask the peers whether a survivor has continued without this member, by --force-new-cluster.
         if not self.config.force_new_cluster and not lost_member.may_start(self.config):
             return Exit.REMOVED
         self._open_monitoring()
         self._manager.repeat(self._watch)
         report = self._report()
+        # The generator yields the pause before its next step. None, at its end, stops the timer.
         self._manager.repeat(lambda: next(report, None))
         try:
             code = self._manager.run()
@@ -254,6 +261,7 @@ class Supervisor:
         self._ports.release()
 
     def _report_crash_loops(self, now: float) -> None:
+        """If the set of processes that keep crashing has changed, log it, and write it to a file for /livez."""
         looping = [name for name, process in self._manager.processes.items() if process.in_crash_loop(now)]
         if looping == self._crash_loops:
             return
@@ -341,6 +349,7 @@ class Supervisor:
                 raise UnusableDataDir(Exit.DISK_FAILED, f"writing to {self.config.data_dir} failed: {error}") from error
             if error.errno not in (errno.ENOSPC, errno.EDQUOT):
                 raise CannotStart(str(error)) from error
+            # The disk is full. Free the reserve file for the next attempt, unless apply, which manages it, runs.
             if not self._manager.processes["apply"].pid:
                 self.data.release_reserve()
             raise CannotStart(f"{self.config.data_dir}: {error.strerror}") from error
@@ -371,7 +380,8 @@ class Supervisor:
         while pause:
             yield pause
             turns = {name: self._metric(name, LAST_TURN) for name in self._names}
-            hanging = [name for name, turn in turns.items() if 0 < turn == before.get(name)]  # the clock may step
+            # A process hangs if the time of its last turn is unchanged. Its age is not used: the clock may step.
+            hanging = [name for name, turn in turns.items() if 0 < turn == before.get(name)]
             before = turns
             if hanging:
                 log.error(f"{' and '.join(hanging)} made no progress for {pause:g} s")

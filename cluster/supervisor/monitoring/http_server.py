@@ -60,6 +60,10 @@ class _Server(LimitedServer):
         return connection, (address[0].removeprefix("::ffff:"), *address[1:])
 
     def handshake(self, connection: Any, host: str) -> bool:
+        """Prepare a new connection for HTTP, with a TLS handshake if needed. Returns False if it must be closed.
+
+        A native client on this machine is only told where the native port is.
+        """
         deadline = time.monotonic() + self.head_seconds
         is_tcp = connection.family != socket.AF_UNIX
         try:

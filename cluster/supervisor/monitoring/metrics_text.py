@@ -83,6 +83,7 @@ class NodeMetrics:
         return text + (by_method + native).encode()
 
     def _from_metric_sets(self) -> Iterator[Metric]:
+        """Yield the metrics that the processes write to their files. A series that cannot be read has the value 0."""
         families: dict[str, Metric] = {}
         for process, metrics in self._metric_sets.items():
             cells = metrics.read(os.path.join(self._directory, process))
@@ -93,6 +94,7 @@ class NodeMetrics:
                     continue
                 named = {label: self._own_id if value == OWN else value for label, value in labels}
                 if name not in families:
+                    # The library would append _total to such a name. `text` restores the type "counter".
                     plain = kind == "counter" and not name.endswith("_total")
                     base = name.removesuffix("_total") if kind == "counter" else name
                     families[name] = Metric(base, help, "unknown" if plain else kind)
@@ -100,6 +102,7 @@ class NodeMetrics:
                 if kind != "histogram":
                     family.add_sample(name, named, cells[at] if cells else 0.0)
                     continue
+                # The cells hold a count for each bucket, and then the sum. Prometheus needs cumulative counts.
                 count = 0.0
                 for i, bound in enumerate((*bounds, float("inf"))):
                     count += cells[at + i] if cells else 0.0

@@ -54,6 +54,8 @@ class NodeCaller:
             return self._call(
                 f"ipc://{config.ipc('calls')}", [None], config.node_token.encode(), method, request, deadline
             )
+        # Each node generates its own node key, so another node on this machine needs that node's key. The cluster
+        # secret is sent only if that key was found.
         if config.curve and config.curve.is_node_key and is_loopback(url):
             key = self._node_key_at(url, deadline)
             return self._call(url, [key], self._secret() if key else b"", method, request, deadline)
@@ -109,6 +111,7 @@ class NodeCaller:
             if not connected:
                 return DEADLINE_EXCEEDED, b""
             caller = connected[0][0]
+            # The token goes into slot 1, which the call names in its status field. The call's id is 1 too.
             login = wire.encode(0, wire.Kind.TOKEN, 0, 1, token) if token else b""
             caller.send(login + wire.encode(method, wire.Kind.CALL, int(bool(token)), 1, request), zmq.NOBLOCK)
             while caller.poll(_ms_until(deadline)):

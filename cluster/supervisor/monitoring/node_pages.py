@@ -56,6 +56,7 @@ class NodePages:
             path = path.removeprefix("/status")
         if path in STATUS_PATHS and method in ("GET", "HEAD"):
             return self._status() if status_page else _NO_STATUS
+        # A page is a generator: it yields queries, is sent their results, and returns the response.
         steps = pages.page(method, f"{path}?{query}", self._checks)
         deadline = time.monotonic() + pages.CHECK_SECONDS_MAX
         result: Any = None

@@ -56,6 +56,8 @@ class MonitoringServer:
         self._restarts = restarts
         self._urls = [*config.listen_metrics, f"unix://{metrics_socket_path(config.run_dir)}"]
         self.listeners = [_listen(url, config.reuse_port) for url in self._urls]
+        # The metrics have taken the native port's default number. Native clients still dial it on loopback, so listen
+        # there too, to tell them the new address.
         is_displaced = any(url.endswith(f":{NATIVE_PORT}") for url in config.listen_metrics)
         if is_displaced and "listen-native-url" in config.movable_ports:
             with contextlib.suppress(OSError):  # usually the metrics port itself has the address
@@ -70,6 +72,7 @@ class MonitoringServer:
         config = self._config
         pages = NodePages(config, self._pids, self._restarts)
         advice = exposure.advice(config, at_metrics_port=True)
+        # The extra listener for native clients, if there is one, comes last and has no URL.
         for listener, url in itertools.zip_longest(self.listeners, self._urls):
             policy = Policy(advice=advice, http=False)
             if url is not None:

@@ -40,15 +40,17 @@ def serve(connection: socket.socket, advice: bytes, seconds: float) -> bool:
             data += chunk
         return data
 
+    # A ZMTP greeting begins with 0xFF, which neither HTTP nor TLS does.
     if socket.socket.recv(connection, 1, socket.MSG_PEEK) != _GREETING[:1]:
         return False
     socket.socket.sendall(connection, _GREETING[: _MECHANISM.start])
+    # Only the NULL mechanism is implemented, so a client that uses CURVE gets no advice.
     if read(len(_GREETING))[_MECHANISM] != _GREETING[_MECHANISM]:
         return True
     socket.socket.sendall(connection, _GREETING[_MECHANISM.start :] + _READY)
     flags = _COMMAND
     body = b""
-    while flags & _COMMAND:
+    while flags & _COMMAND:  # skip commands, such as READY, up to the first message
         flags = read(1)[0]
         size = int.from_bytes(read(8 if flags & _LONG else 1))
         if size > FRAME_BYTES_MAX:

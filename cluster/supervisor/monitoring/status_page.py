@@ -91,6 +91,7 @@ class StatusPage:
             now = self._surveyor.survey()
         except errors.KvorumError as error:
             return document("kvorum", f'<p class="notice problem">No member answers: {escape(error.text)}')
+        # Rates are computed against the previous survey. Without a recent one, the page shows none.
         before = self._before if self._before and time.monotonic() - self._rendered_at < BASELINE_SECONDS_MAX else now
         self._before = now
         summary = view(before, now)
@@ -124,6 +125,8 @@ def document(title: str, main: str) -> str:
 
 def content(survey: Survey, view: View) -> Iterator[str]:
     yield f"<h1>Cluster {survey.cluster_id:x}</h1>"
+    # The view's lines separate their facts by three spaces. The first fact, the cluster's id, is the heading. A fact
+    # that begins with "- " has an unknown value.
     facts = [fact for line in (view.title, *view.facts) for fact in line.split("   ")][1:]
     known = [fact for fact in facts if not fact.startswith("- ")]
     yield f'<p class="facts">{escape(" · ".join(known))}'
