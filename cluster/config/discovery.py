@@ -69,8 +69,8 @@ def _cluster(found: Mapping[tuple[str, int], str], values: Mapping[str, str], do
     # Find this member's record: by its literal host and port, or else by the addresses that they resolve to.
     own = [record for record in found if record == (host, int(port or 0))] if port.isdecimal() else []
     if not own:
-        here = _addresses(host, port)
-        own = [record for record in found if here & _addresses(record[0], str(record[1]))]
+        own_addresses = _addresses(host, port)
+        own = [record for record in found if own_addresses & _addresses(record[0], str(record[1]))]
     if len(own) != 1:
         records = ", ".join(f"{host}:{port}" for host, port in found)
         raise (ConfigError if own else Unresolved)(

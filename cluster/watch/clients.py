@@ -327,16 +327,16 @@ class WatchClients:
         This also updates `behind_count` and `current`.
         """
         old = watcher.state
-        left = watcher.bundle
+        old_bundle = watcher.bundle
         assert old is not WatcherState.CLOSED
         watcher.state = state
         watcher.bundle = bundle
-        if left is not None:
-            del left.watchers[watcher]
+        if old_bundle is not None:
+            del old_bundle.watchers[watcher]
         if bundle is not None:
             bundle.watchers[watcher] = None
-        if left is not None:
-            left.prune()
+        if old_bundle is not None:
+            old_bundle.prune()
         if old is not WatcherState.SYNCED and old is not WatcherState.NEW:
             self.behind_count -= 1
         if state is WatcherState.SYNCED or state is WatcherState.CLOSED:

@@ -100,9 +100,9 @@ class ApplySession:
         self._history_requested = False
         keep_ring = self._has_prev == bool(item.prev)  # else the ring's changes have the wrong form
         self._has_prev = bool(item.prev)  # not `wants_prev`: several attach requests can be in flight, and differ in it
-        left = self._delivery.restart(item.revision, item.compacted, item.term, keep_ring=keep_ring)
-        if left is not None:
-            self._catch_up.adopt(left)
+        outdated_scan = self._delivery.restart(item.revision, item.compacted, item.term, keep_ring=keep_ring)
+        if outdated_scan is not None:
+            self._catch_up.adopt(outdated_scan)
 
     def restart(self) -> None:
         self.id = 0

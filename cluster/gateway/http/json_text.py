@@ -62,10 +62,10 @@ def _runs(data: bytes, kind: type[Message], at: int, end: int) -> Generator[byte
     runs: dict[int, list[Run]] = {}
     fields = kind.DESCRIPTOR.fields
     # The fields that are lists of KeyValues. C converts their records at once; other runs are only delimited here.
-    lists = [one.number for one in fields if one.message_type is KeyValue.DESCRIPTOR and is_repeated(one)]
+    kv_lists = [one.number for one in fields if one.message_type is KeyValue.DESCRIPTOR and is_repeated(one)]
     while at < end:
         number = _varint(data, at)[0] >> 3
-        text, after = edge.json_key_values(data, at, end, KEY_VALUES_BYTES) if number in lists else (b"", at)
+        text, after = edge.json_key_values(data, at, end, KEY_VALUES_BYTES) if number in kv_lists else (b"", at)
         run = Run(at, at, after, text) if text else _run(data, at, end)
         runs.setdefault(number, []).append(run)
         at = run.end

@@ -92,24 +92,24 @@ class NodeMetrics:
                 labels = metrics.labels(series, cells)
                 if labels is None:
                     continue
-                named = {label: self._own_id if value == OWN else value for label, value in labels}
+                label_values = {label: self._own_id if value == OWN else value for label, value in labels}
                 if name not in families:
                     # The library would append _total to such a name. `text` restores the type "counter".
-                    plain = kind == "counter" and not name.endswith("_total")
+                    lacks_suffix = kind == "counter" and not name.endswith("_total")
                     base = name.removesuffix("_total") if kind == "counter" else name
-                    families[name] = Metric(base, help, "unknown" if plain else kind)
+                    families[name] = Metric(base, help, "unknown" if lacks_suffix else kind)
                 family = families[name]
                 if kind != "histogram":
-                    family.add_sample(name, named, cells[at] if cells else 0.0)
+                    family.add_sample(name, label_values, cells[at] if cells else 0.0)
                     continue
                 # The cells hold a count for each bucket, and then the sum. Prometheus needs cumulative counts.
                 count = 0.0
                 for i, bound in enumerate((*bounds, float("inf"))):
                     count += cells[at + i] if cells else 0.0
                     le = repr(bound) if bound < float("inf") else "+Inf"
-                    family.add_sample(f"{name}_bucket", {**named, "le": le}, count)
-                family.add_sample(f"{name}_count", named, count)
-                family.add_sample(f"{name}_sum", named, cells[at + len(bounds) + 1] if cells else 0.0)
+                    family.add_sample(f"{name}_bucket", {**label_values, "le": le}, count)
+                family.add_sample(f"{name}_count", label_values, count)
+                family.add_sample(f"{name}_sum", label_values, cells[at + len(bounds) + 1] if cells else 0.0)
         yield from families.values()
 
     def _from_processes(self, pids: Mapping[str, int], facts: NodeFacts) -> Iterator[Metric]:
