@@ -278,6 +278,7 @@ class Keyspace:
         if txn.tombstones:
             self.tombstones.add(txn.tombstones)
             self._unlisted += txn.tombstones
+            # A range tombstone does not list its keys, so the keys must be counted again.
             self.key_counts.reset()
         if recent.created.keys or recent.deleted.keys:
             self._recent.extend(recent)
@@ -295,6 +296,8 @@ class Keyspace:
         transaction is in Result.parts.
         """
         if method == _RANGE:
+            # A shortcut for the latest value of one key. It is off while the rows of an ended lease's keys remain,
+            # which a plain lookup would return.
             key = requests.single_key(payload)
             if key is not None and not self.tombstones.ending:
                 kv = self.engine.get(b"k" + key)
@@ -382,6 +385,7 @@ class Keyspace:
         until the sweep begins to free them.
         """
         self._require_events(first, unswept)
+        # The revision up to which no previous values are loaded.
         without_prev = self.compacted if prev else self.revision
         return events(self.engine, self.tombstones, first, min(last, self.revision), max_bytes, without_prev)
 
@@ -420,11 +424,13 @@ class Keyspace:
         batch = Batch()
         step = self._sweep_step(batch)
         if step is None:
+            # No revision can be freed now. A paused sweep still counts as work that is left.
             self.key_counts.extend()
             return self.sweep_held or not self.key_counts.complete or self.engine.convert_values()
         self.swept_changes += len([row for row in batch.rows if row.startswith(row_keys.REVISIONS)])
         compaction.save(batch, step.after, in_order=not self.tombstones.uncovered)
         if step.after.done == step.after.target:
+            # The sweep is complete: drop the key lists of the range tombstones that it has deleted.
             oldest_tombstone = self.tombstones.all[0] if self.tombstones.all else None
             deleted_keys.drop_before(self.engine, batch, oldest_tombstone)
         state = replace(self.state, size=self.state.size - step.freed)
@@ -444,6 +450,8 @@ class Keyspace:
     def _clean(self, tombstone: RangeTombstone) -> bool:
         """Run one step of deleting the stale rows that a range tombstone has left behind (storage.state.cleaning).
         Returns False, and does nothing, if the list of the tombstone's deleted keys must be stored first."""
+        # The lease index names a lease's keys reliably only if the tombstone was written since the store was opened: an
+        # earlier release may have deleted those entries.
         by_index = tombstone.lease != 0 and tombstone.main > self._opened_at
         if not by_index and tombstone in self._unlisted:
             return False
@@ -481,6 +489,7 @@ class Keyspace:
         sweep = compaction.resumed(self._sweep, self._sweep_goal, self.tombstones.all)
         if sweep is None:
             return None
+        # A key cursor means that such a pass is in progress.
         if sweep.key_cursor:
             return dense_sweep.step(self.engine, batch, sweep, self.sweep_share)
         if dense_sweep.is_worthwhile(self.engine, sweep, self.tombstones, self.key_counts, self.revision):

@@ -67,6 +67,7 @@ def single_int_field(message: bytes) -> int:
     if not 1 < size < 11 or message[0] != _FIRST_FIELD_TAG or message[size - 1] == 0:
         return 0
     n = 0
+    # Decode from the last byte backwards. Every byte but the last must have the continuation bit.
     for at in range(size - 1, 0, -1):
         byte = message[at]
         if (byte > 127) == (at == size - 1):
@@ -99,6 +100,7 @@ def event_key(event: bytes) -> bytes:
     while event[at] & 0x80:
         at += 1
     at += 2  # after the tag of the key
+    # The key's length is a varint, usually of one byte.
     size = event[at]
     shift = 7
     if size > 127:
@@ -153,6 +155,7 @@ def value_of(kv: bytes) -> bytes:
 
 def lease_of(kv: bytes) -> int:
     """The lease of an encoded KeyValue, 0 for none. It is the last field, so most KeyValues need no parsing."""
+    # The field takes at most 11 bytes: its tag and a varint.
     if tags.KEY_VALUE_LEASE not in kv[-11:]:
         return 0
     lease: int = pb.KeyValue.FromString(kv).lease

@@ -144,7 +144,8 @@ class Engine(Protocol):
         ...
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """The pairs in [start, end) as of this call. Later writes don't change them."""
+        """The pairs in [start, end) as of this call, in key order or, with `reverse`, descending. Later writes don't
+        change them."""
         ...
 
     def rows(self, start: bytes, end: bytes, *, brief: bool = False) -> Rows:

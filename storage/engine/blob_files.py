@@ -62,6 +62,7 @@ def listing(description: str) -> Listing:
         for number, records, size, garbage in _BLOB_LINE.findall(description)
     ]
     oldest = {f"{int(table):06d}.sst": int(number) for table, number in _TABLE_LINE.findall(description)}
+    # Check that the patterns have missed no blob file: none that is listed, and none that a table refers to.
     if len(files) != description.count("blob_file_number") or not set(oldest.values()) <= {f.number for f in files}:
         raise OSError("this version of RocksDB lists its blob files in an unknown form")
     return Listing(files, oldest)
@@ -117,6 +118,7 @@ def saved_bytes(path: Path) -> int:
             if following > end:
                 break
             file.seek(key_size, os.SEEK_CUR)
+            # A compressed value begins with its uncompressed length.
             saved += _varint(file.read(5)) - value_size
             at = file.seek(following)
     return max(saved, 0)
@@ -169,6 +171,7 @@ def _first_damage(file: BinaryIO) -> int | None:
         body = file.read(size)
         if body_checksum != checksum(body):
             return at
+        # The record is intact, so a contradiction means that the file's header, at offset 0, is damaged.
         if _contradicts(header, body, key_size):
             return 0
         at = at + _RECORD.size + size

@@ -88,6 +88,7 @@ class BlobSizes:
                     saved_by_file[file.number] = blob_files.saved_bytes(self._store / file.name)
             saved = saved_by_file.get(file.number, 0)
             total += file.size + saved
+            # The uncompressed size, times the share of the file that is not garbage.
             live += (file.size + saved) * (file.size - file.garbage) // file.size
         self._saved_by_file = saved_by_file
         on_disk = BlobBytes(sum(file.size for file in files), sum(file.size - file.garbage for file in files))

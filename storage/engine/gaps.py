@@ -42,7 +42,8 @@ class Gaps:
         return min(self._starts[at], end) if at < len(self._starts) else end
 
     def add(self, start: bytes, end: bytes, weight: float) -> None:
-        """Record that [start, end) has no rows."""
+        """Record that [start, end) has no rows, and merge it with the gaps that it touches. `weight` is the time that
+        crossing it took. A range with a very long bound is ignored."""
         if start >= end or max(len(start), len(end)) > KEY_BYTES_MAX:
             return
         low, high = bisect_left(self._ends, start), bisect_right(self._starts, end)  # the gaps that touch it
@@ -61,10 +62,14 @@ class Gaps:
                 at = bisect_right(self._starts, key) - 1
                 if at >= 0 and key < self._ends[at]:
                     parts = [(self._starts[at], key), (key + b"\0", self._ends[at])]
+                    # Keep the nonempty parts on either side of the key. A key that is too long for a bound drops the
+                    # whole gap.
                     kept = [part for part in parts if part[0] < part[1] and len(key) < KEY_BYTES_MAX]
                     self._replace(at, at + 1, kept, self._weights[at] / 2)
 
     def _replace(self, low: int, high: int, gaps: list[tuple[bytes, bytes]], weight: float) -> None:
+        """Replace the gaps at the indexes [low, high) by `gaps`, each with `weight`. If there are then too many, the
+        one with the least weight is forgotten."""
         self._starts[low:high] = [gap[0] for gap in gaps]
         self._ends[low:high] = [gap[1] for gap in gaps]
         self._weights[low:high] = [weight] * len(gaps)

@@ -57,6 +57,8 @@ def intact_records(content: bytes) -> list[bytes]:
 
 
 def encode(records: Iterable[bytes]) -> bytes:
+    """The content of a MANIFEST with these records. A record that crosses the end of a block is split into
+    fragments."""
     content = bytearray()
     for record in records:
         at = 0

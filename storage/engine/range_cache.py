@@ -114,7 +114,8 @@ class RangeCache:
         return None
 
     def written(self, batch: Batch) -> None:
-        """Apply a written batch to the cached ranges, and drop those that have become too large or idle."""
+        """Apply a written batch to the cached ranges, and drop those that have become too large or idle. A batch that
+        deletes a range drops all of them."""
         if batch.ranges:
             self._ranges.clear()
         for bounds, cached in list(self._ranges.items()):
@@ -132,6 +133,7 @@ class RangeCache:
 def _parent(start: bytes, end: bytes) -> Bounds | None:
     """The bounds of the parent prefix, such as locks/ for locks/a/. None if no such prefix contains the whole range."""
     at = start.rfind(b"/", 0, len(start) - 1)
+    # "0" is the byte after "/", so it ends the range of the prefix.
     if at < 0 or end > start[:at] + b"0":
         return None
     return start[: at + 1], start[:at] + b"0"

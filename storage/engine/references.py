@@ -142,6 +142,7 @@ def convert(
                 size += len(whole)
                 batch.put(row, _reference(kv, whole, described))
         elif len(kv) > SIZE and len(protobuf.put_event(kv)) >= row_keys.LARGE_BYTES:
+            # A large value that is stored twice. Refer to the key's newest change, if that has exactly the same bytes.
             key = row[1:]
             newest = first(row_keys.history_start(key), row_keys.history_end(key))
             if newest is not None:

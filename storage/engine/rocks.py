@@ -128,6 +128,7 @@ class RocksEngine:
             directory = pinned.path if pinned else path
             view = undo.enter_context(closing(cls(directory, options, AccessType.read_only(False))))
             blobs = view._compactions.listing().files
+            # The owner may have written a blob file since the check above. The next attempt then pins it.
             if blobs and has_owner and not pinned:
                 raise OSError(f"{path} has got its first blob file")
             blob_files.check(directory, blobs)
@@ -196,6 +197,7 @@ class RocksEngine:
             value_cache_bytes = SIZES.value_cache
         self._values = ValueCache(value_cache_bytes if access is None else 0)  # a view is read from end to end
         try:
+            # The format is the first byte of the state row. A new store has no such row yet.
             format = (self._stored(row_keys.STATE) or b"\0")[0]
             if format in formats.STORES:
                 self._use_format(format, is_writable=access is None)
@@ -324,6 +326,7 @@ class RocksEngine:
         if once:
             options.fill_cache(False)  # type: ignore[call-arg]  # the stub has no parameter
             options.set_readahead_size(READAHEAD_BYTES)
+        # Resuming after a stop at deletion markers needs the last key, which only the value of a `k` row contains.
         may_stop = start >= row_keys.LATEST and end <= row_keys.LATEST_END
         handle = self._handles.cursor(start, max(start, end), options, may_stop=may_stop)
         return RowValues(handle.cursor, handle, self._targets(start, end))
@@ -356,6 +359,8 @@ class RocksEngine:
         self._use_format(format, is_writable=True)
 
     def _use_format(self, format: int, *, is_writable: bool) -> None:
+        """Enable the features of store format `format`: references to large values, their metadata, and compression.
+        With `is_writable`, RocksDB's options for new blob files are set too."""
         shares = format >= formats.STORE_SHARED
         compresses = format >= formats.STORE_COMPRESSED
         if is_writable and shares and not self._shares:
@@ -405,6 +410,7 @@ class RocksEngine:
                 if "Write stall" not in str(error):
                     raise translated(error) from error
             # Without a stop, writes are only rate-limited. RocksDB's wait for that ends by itself.
+            # The next attempt may then wait inside RocksDB.
             options = self._unlogged_now if self._wait_while_stopped() else self._unlogged
 
     def _wait_while_stopped(self) -> bool:
@@ -463,6 +469,7 @@ class RocksEngine:
         return self._compactions.collect_garbage(data_bytes)
 
     def begin_defragment(self) -> None:
+        # After a compaction has run out of space, RocksDB refuses large ones until the store is reopened.
         if self._compactions.have_failed and self._is_idle:
             self._reopen()
         self._compactions.begin_defragment(compresses=self._compresses)

@@ -172,6 +172,7 @@ class Compactions:
         is_suspended = False
         self._tables_fit = True
         if free_bytes < COMPACTION_BYTES + self._reserve_bytes:
+            # The files of a running compaction count as available: that space is already in use for rewriting.
             spare = free_bytes + self.rewriting_bytes() - self._reserve_bytes
             needed = self.table_bytes()
             self._tables_fit = spare >= min(needed, COMPACTION_BYTES)
@@ -207,6 +208,7 @@ class Compactions:
         """Start a defragmentation in the compaction thread. `compresses` says that new blob files are compressed; the
         uncompressed ones are then rewritten even if they hold no garbage."""
         assert self._defragment is None or self._defragment.done()
+        # Make a running garbage collection end early, because it occupies the compaction thread.
         self._interrupted = True
         spare = filesystem.free_bytes(self._db.path()) - self._reserve_bytes
         if not self._is_short and spare < min(self.table_bytes(), REWRITE_BYTES_MAX):
@@ -266,6 +268,8 @@ class Compactions:
             return
         uncompressed = self.uncompressed_blob_bytes().live
         on_disk = blobs.live / uncompressed if uncompressed else 1.0  # bytes on disk for each byte of data
+        # The values that RocksDB takes for live exceed the data by a known overhead, and by garbage that it has not
+        # counted yet.
         self._overhead = min(self._overhead, max(0, uncompressed - data_bytes))
         uncounted = (uncompressed - data_bytes - self._overhead) * on_disk
         waste = blob_garbage.waste(self._property("num-blob-files"), blobs.total, blobs.total - blobs.live)
@@ -329,6 +333,7 @@ class Compactions:
         failures = 0
         try:
             while files and files[0].number <= last and not (self._interrupted or self._closing):
+                # `step` is the newest file of the current step. Once that file is gone, plan the next step.
                 if step < files[0].number:
                     step = blob_garbage.last_of_step(
                         files, last, filesystem.free_bytes(self._db.path()) - self._reserve_bytes
@@ -338,6 +343,7 @@ class Compactions:
                 self._set_options(
                     {"enable_blob_garbage_collection": "true", "blob_garbage_collection_age_cutoff": f"{cutoff:.9f}"}
                 )
+                # Compact the table that refers to the oldest blob file. The attempt has failed if it remains.
                 table = min(oldest, key=oldest.__getitem__)
                 self._compact_table(table)
                 hit("engine.collecting")
@@ -362,6 +368,8 @@ class Compactions:
         self._compact(None, None, CompactOptions())
 
     def _compact(self, first: bytes | None, last: bytes | None, options: CompactOptions) -> None:
+        """Compact the keys from `first` to `last`, where None is unbounded, and wait for the end. rocksdict reports no
+        status, so a new background error that has not stopped the store is raised as a lack of space."""
         options.set_exclusive_manual_compaction(False)
         before = self._property("background-errors")
         self._db.compact_range(first, last, options)

@@ -79,6 +79,8 @@ class DamagedStore:
         self.tables = [Table(table["level"], int(Path(table["name"]).stem)) for table in self._db.live_files()]
 
     def _open(self) -> Rdict:
+        """Open the store read-only with the first MANIFEST that works: its intact records, followed by the removal of
+        the tables that are to be left out. Raises StoreDamaged if none works."""
         options = store_options()
         options.create_if_missing(False)
         options.set_paranoid_checks(False)
@@ -175,6 +177,7 @@ class DamagedStore:
                 return False
             return True
 
+        # `low` is always unreadable. Advance it in steps that grow 256-fold, and then bisect the last step.
         step = 1
         while low + step < limit and not is_readable(low + step):
             low = low + step

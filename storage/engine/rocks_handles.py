@@ -50,6 +50,7 @@ class CursorHandle:
     def seek(self, key: bytes) -> None:
         if self.cursor.raw is None:
             closed()
+        # The gaps describe the latest state. A scan with a twin began before a write, and sees an older one.
         self._position = self._handles.gaps.skip(key) if self.may_stop and self.twin is None else key
         self.cursor.raw.seek(self._position)
 
@@ -139,7 +140,9 @@ class Handles:
     def cursor(
         self, start: bytes | None, end: bytes, options: ReadOptions | None = None, *, may_stop: bool = False
     ) -> CursorHandle:
-        """A cursor over the rows below `end`. It is at the first row from `start` on, or at the last row for None."""
+        """A cursor over the rows below `end`. It is at the first row from `start` on, or at the last row for None. With
+        `may_stop`, it stops after MARKERS_MAX deletion markers in a row, and the reader must then call the handle's
+        `resume`."""
         options = options or ReadOptions()
         if may_stop:
             options.set_max_skippable_internal_keys(MARKERS_MAX)

@@ -124,6 +124,7 @@ class Positions:
         first = self.extents[keep].first if keep < len(self.extents) else self.last_index + 1
         self.prev = (first - 1, self.term(first - 1))
         del self.extents[:keep]
+        # Drop the runs of terms before the first remaining entry, and let the run that contains it begin there.
         run = bisect_right(self._run_first, first) - 1
         del self._run_first[:run]
         del self._run_term[:run]

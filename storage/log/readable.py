@@ -51,6 +51,7 @@ class ReadableLog:
                 capacities[record.file] = record.fields["capacity"]
         self.has_end = False
         """Whether the log's end is intact: nothing indicates that entries are missing after the last stretch."""
+        # The newest segment, if there is one, must be undamaged and as large as its header says.
         for sequence in segments.listing(directory).segments[-1:]:
             newest = directory / segments.segment_name(sequence)
             is_intact = all(finding.ok for finding in segments.verify(directory) if finding.file == str(newest))

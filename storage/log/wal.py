@@ -210,6 +210,7 @@ class WriteAheadLog:
         names = segments.listing(directory)
         last, positions = _load(directory, (cluster_id, member_id), prev)
         spares = _usable_spares(directory, names.spares, segment_bytes)
+        # The writer's settings, and where it continues. native/src/wal/wal.h explains the fields.
         start = ffi.new("struct wal_start *")
         start.cluster_id = cluster_id
         start.member_id = member_id
@@ -297,11 +298,13 @@ class WriteAheadLog:
             self._raise_error(error)
         position: int = self._position[0]
         if count:
+            # The writer has accepted the entries, and has put each one's segment and offset into its row. Index them.
             if first <= positions.last_index:
                 positions.cut(first - 1, prev_term)
             for row_number, entry in enumerate(entries):
                 row = rows[row_number]
                 offset: int = row.offset
+                # A record is padded to a multiple of 8 bytes.
                 end = (offset + _DATA_AT + len(entry.data) + 7) & ~7
                 positions.add(entry.index, entry.term, row.sequence, offset, end)
             self.newest = row.sequence
@@ -341,6 +344,7 @@ class WriteAheadLog:
         """
         writer = self._open_writer()
         self._drop_durable(_durable(writer))
+        # The minimum, because a later append can have replaced the log from a lower index.
         first_undurable = min((index for _, index in self._undurable), default=self._positions.last_index + 1)
         stable = first_undurable - 1
         if not self._positions.prev[0] < first <= stable:
@@ -378,6 +382,8 @@ class WriteAheadLog:
         return entries
 
     def _decode(self, content: bytes, start: int, sequence: int, offset: int, index: int) -> Entry:
+        """Decode entry `index` from the record at `start` in `content`. `sequence` and `offset` are the record's place
+        on disk, on which its checksum depends. Raises Damaged if it is invalid, or is not that entry."""
         verdict = lib.wal_record_read(
             _from_buffer(content) + start, len(content) - start, self._log_id, sequence, offset, self._record
         )
@@ -435,6 +441,7 @@ class WriteAheadLog:
         positions = self._positions
         needed = positions.needed_from(index)
         if needed is None:
+            # No entry is above `index`, so only the newest segment stays.
             needed = lib.wal_newest(writer)
         if needed <= self._oldest:
             return
@@ -553,6 +560,7 @@ def _load(directory: Path, ids: tuple[int, int], prev: tuple[int, int]) -> tuple
             raise segment
         if last is None:
             positions = Positions(segment.header.prev)
+        # A run is consecutive entries of one term. It replaces all that was written earlier from its first index on.
         for run in segment.runs:
             prev_index = run.first - 1
             if run.after_snapshot:
@@ -572,7 +580,8 @@ def _load(directory: Path, ids: tuple[int, int], prev: tuple[int, int]) -> tuple
 def sync_names_above(directory: Path) -> None:
     """Make the directory's name durable, and the names of the directories above it, which may be new, too.
 
-    It stops at the mount point: nothing above is new, and a read-only root file system may refuse fsync.
+    It stops at the mount point: nothing above is new, and a read-only root file system may refuse fsync. It also stops,
+    without an error, at the first directory that this user may not open.
     """
     above = directory.resolve()
     while not os.path.ismount(above):

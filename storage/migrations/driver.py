@@ -127,6 +127,7 @@ def migrate(
                 with suppress(OSError):  # the first error is the cause, and the next attempt deletes the rest
                     _discard_copies(member)
                 raise
+            # The commit point. From here on, a start after a crash continues with the steps below.
             _rename(member.data_dir / detection.MEMBER, member.data_dir / detection.MEMBER_MIGRATING)
         _install(member.wal_dir, _wal_files)
         if not detection.segments(member.wal_dir):

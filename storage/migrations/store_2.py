@@ -34,6 +34,8 @@ _SWEEP = struct.Struct("<QQQI")
 
 
 def migrate(engine: Engine, progress: Callable[[float], None]) -> None:
+    """Rewrite a store of format 2 as format 4: first the `h` and `c` rows, then the padding, the sweep's position and
+    the state. `progress` gets the completed fraction."""
     state = engine.get(row_keys.STATE)
     sweep = engine.get(row_keys.SWEEP)
     assert state is not None, "a store without a state has no format"
@@ -75,6 +77,7 @@ def _rewrite_history(engine: Engine, swept: int, reached: Callable[[int], None])
             kv_bytes = len(protobuf.event_kv(event))
             batch.put(history, row_keys.history_head(event[:-kv_bytes], kv.lease))
             size += kv_bytes
+        # A later compaction must visit each change that deleted or overwrote a key. Its age is unknown (0).
         if main >= swept and (deletion or kv.version > 1):
             visits.append((history, 0))
             if len(visits) == row_keys.VISITS_MAX:

@@ -90,6 +90,7 @@ def read(directory: Path, ids: tuple[int, int]) -> OldLog:
     newest = _scan(_header(directory, sequence, ids), is_newest=True)
     kept = [_scan(_header(directory, older, ids), is_newest=False) for older in range(newest.oldest, sequence)]
     kept.append(newest)
+    # Each header records where the previous segment ends, and the log's state there. Both must match what was read.
     for before, header in zip(kept, (segment.header for segment in kept[1:]), strict=False):
         recorded = (header.log_id, header.prev_end, header.prev_chain, header.prev, header.hard_state)
         if recorded != (before.header.log_id, before.end, before.chain, before.last, before.hard_state):
@@ -208,6 +209,7 @@ class _Content:
 
         Such a record proves that unreadable bytes at `end` are damage, and not a write that a crash has torn.
         """
+        # Records are aligned, so try only the aligned offsets that have a valid type byte.
         for candidate in _ANY_TYPE.finditer(self._bytes[end + _TYPE_AT :: _ALIGNMENT]):
             at = end + _ALIGNMENT * candidate.start()
             record = self._read(at)

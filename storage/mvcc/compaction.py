@@ -89,9 +89,11 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
     size = 0
     skipped = sweep.visited
     visits_max = max(1, int(share * STEP_CHANGES)) if share < 1 else STEP_CHANGES + row_keys.VISITS_MAX
+    # The sweep's next position: finished, unless the loop stops early.
     after = Sweep(target, target)
     looked_up: dict[bytes, Visit] = {}  # by key: its only visit, whose replaced change can be looked up
     scanned: dict[bytes, tuple[bytes, bytes]] = {}  # by key: the oldest and newest visit, if it needs a scan
+    # First group the step's visits by key, and decide for each key between a lookup and a scan.
     for row, packed in engine.scan(row_keys.visits_key(sweep.main, sweep.sub), row_keys.VISITS_END):
         main, sub = row_keys.revision_position(row)  # the position of the row's last change
         if is_step_full(visited, STEP_CHANGES, size):
@@ -119,14 +121,17 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
                 looked_up[key] = change, age
             else:
                 scanned[key] = change, change
+        # End inside this row if the step is full and the row has more visits up to the target.
         if end < len(visits) and row_keys.history_position(visits[end][0])[0] <= target:
             after = Sweep(sweep.done, target, main, sub, visited=end)
             break
         skipped = 0
         if main < target:
+            # Only rows below the target are deleted. The next sweep needs the others.
             batch.delete(row)
         elif main > target:
             break
+    # Then delete what the visits have made obsolete. A key whose lookup misses is scanned too.
     freed, missed = _free_replaced(engine, batch, list(looked_up.values()))
     cursor = HistoryCursor(engine)
     for oldest, newest in sorted([*scanned.values(), *[(change, change) for change in missed]]):
@@ -183,6 +188,7 @@ def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTomb
     run: list[tuple[bytes, bytes]] = []  # an ended change, and the older ones of its key that were visited
     run_end = b""
     for visited, (change, head) in enumerate(deleted_keys.with_older(engine, tombstone, sweep.range_cursor)):
+        # A key's changes are deleted together once all are read, so that no older one outlives a newer one.
         if run and change >= run_end:
             freed += delete_changes(batch, run)
             run = []
@@ -229,6 +235,7 @@ def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTom
     for change, head in zip(changes, engine.get_many(changes), strict=True):
         main, sub = row_keys.history_position(change)
         if main < sweep.target and head and head[1:2] != b"\0":  # it still has its value
+            # The `h` row keeps the event's tag and the lease, and records a size of 0.
             batch.put(change, row_keys.history_head(head[:1] + b"\0", row_keys.lease_in_history(head)))
             batch.delete(row_keys.revision_key(main, sub))
             freed += row_keys.size_in_history(head) - row_keys.CHANGE_BYTES
@@ -297,6 +304,7 @@ def _free(cursor: HistoryCursor, batch: Batch, target: int, oldest: bytes, newes
     freed = 0
     for entry, head in cursor.scan(newest, row_keys.older_end(newest)):
         main, sub = row_keys.history_position(entry)
+        # The newest change itself is obsolete only if it is a deletion, whose `head` is empty.
         if main < target and (entry != newest or not head):
             batch.delete(entry)
             batch.delete(row_keys.revision_key(main, sub))

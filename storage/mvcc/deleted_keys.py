@@ -67,6 +67,8 @@ def _unpacked(blocks: Iterator[tuple[bytes, bytes]], skip: int, history: Rows, s
                 if change >= start:
                     yield change
                 continue
+            # Here `change` is only the beginning of long keys. Of the `h` rows with that beginning, up to the block's
+            # last key, those at the listed positions are the wanted ones.
             if row is not None and row[0] < max(change, start):
                 history.seek(max(change, start))
                 row = next(history, None)
@@ -90,6 +92,7 @@ def _entries(block: bytes) -> list[tuple[bytes, set[bytes]]]:
             entries.append((block[first:at], _WHOLE))
             continue
         beginning = block[first : at - row_keys.POSITION_SIZE]
+        # Consecutive long keys with the same beginning share one entry.
         if not (entries and entries[-1][1] and entries[-1][0] == beginning):
             entries.append((beginning, set()))
         entries[-1][1].add(block[at - row_keys.POSITION_SIZE : at])

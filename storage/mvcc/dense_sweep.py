@@ -36,6 +36,7 @@ def is_worthwhile(
 ) -> bool:
     """Whether the dense pass can begin now, and is likely to be cheaper than the ordinary sweep. A wrong estimate only
     costs time."""
+    # The pass can only replace a sweep that is still before its first `c` row.
     if sweep != Sweep(sweep.done, sweep.target, sweep.done) or tombstones.uncovered:
         return False
     # The dense pass ignores range tombstones, and would delete changes that the sweep of one still needs.
@@ -47,6 +48,7 @@ def is_worthwhile(
     keys = key_counts.count(b"", None) if lookups >= LOOKUPS_MIN else None
     if keys is None:
         return False
+    # The right side estimates the rows of `h`, all of which the pass reads.
     return lookups * ROWS_PER_CHANGE >= keys + changes + _estimate_changes(engine, sweep.target, revision)
 
 
@@ -65,6 +67,7 @@ def _changes_of(engine: Engine, revision: int) -> int:
     for row, packed in engine.scan(row_keys.visits_key(revision, 0), row_keys.VISITS_END):
         main, sub = row_keys.revision_position(row)
         if main > revision:
+            # A row's key is the position of its last change, so this row can still begin with changes of `revision`.
             for change, _ in row_keys.visits_in(packed):
                 main, sub = row_keys.history_position(change)
                 if main > revision:
@@ -87,6 +90,7 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
         return _delete_visits(engine, batch, sweep)
     if sweep.older:
         return _delete_oldest(engine, batch, sweep, changes_max)
+    # Positions in `h` are inverted: `position >= upto` means at or below the target, and `>= below` means below it.
     upto = row_keys.history_bound(sweep.target)
     below = row_keys.history_bound(sweep.target - 1)
     rows: list[tuple[bytes, bytes]] = []
@@ -101,10 +105,12 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
             if whole >= changes_max or is_step_full(read, ROWS_PER_CHANGE * changes_max, size):
                 return Step(sweep._replace(key_cursor=change), delete_changes(batch, rows))
         elif len(rows) > whole and is_step_full(len(rows) - whole, changes_max, size):
+            # This key has too many obsolete changes. The next steps delete them, oldest first.
             after = sweep._replace(key_cursor=rows[whole][0], older=end)
             return Step(after, delete_changes(batch, rows[:whole]))
         size += len(change)
         position = change[-row_keys.POSITION_SIZE :]
+        # Obsolete: a change below the target that was replaced, or is a deletion (an empty value).
         if position >= below and (replaced or not row[1]):
             rows.append(row)
         if not replaced and position >= upto:

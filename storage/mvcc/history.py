@@ -149,6 +149,8 @@ class HistoricalState:
         current = b""  # the last key that was visited
         last_existing = b""  # the last visited key that exists
         for entry, head in entries:
+            # An `h` key is the user key (`owner`) and 12 bytes of position. `done` is the last key whose version in
+            # this state has been found.
             owner = entry[:-12]
             if survivors is not None and owner != current:
                 if current != last_existing:
@@ -175,6 +177,7 @@ class HistoricalState:
                 last_existing = owner
                 yield entry, row_keys.revision_key_of(entry)
                 if survivors is not None:
+                    # Seek to the next key that can exist, if that skips more than this key's older versions.
                     end = row_keys.older_end(entry)
                     following = survivors.skip(end)
                     if following > end:
@@ -208,6 +211,7 @@ def deleted_by(engine: Engine, tombstones: RangeTombstones, tombstone: RangeTomb
     `h` key and the `r` key of a deleted value, or None for a skipped row."""
     if deleted_keys.is_listed(engine, tombstone):
         return _entries_of(deleted_keys.listed(engine, tombstone, low))
+    # The tombstone's list of keys is not complete yet, so scan its range as it was just before the tombstone.
     main, sub = (tombstone.main, tombstone.sub - 1) if tombstone.sub else (tombstone.main - 1, row_keys.SUB_MAX)
     before = HistoricalState(engine, tombstones, main, sub)
     return before.between(low or tombstone.low, tombstone.high, tombstone.lease)
@@ -265,6 +269,7 @@ def changes_in(
         if size > max_bytes and whole:
             return changes[:whole]
         if size > max(max_bytes, REVISION_BYTES_MAX) and changes:
+            # The first revision alone is too large: return a placeholder for it.
             return [Change(main, RangeTombstone(main, 0, WHOLE_REVISION, None).event(), b"")]
         changes.append(Change(main, event, prev))
     return changes

@@ -25,6 +25,7 @@ CURSOR_REVISIONS_MAX = 128
 def of_swept_store(engine: Engine, compacted: int) -> Iterator[tuple[bytes, bytes] | None]:
     """Yield the `r` rows below revision `compacted`, in revision order. The sweep must have finished."""
     start = row_keys.revision_key(0, 0)
+    # A stack of the revisions at which the unread parts end. The last item belongs to the part that begins at `start`.
     ends = [compacted]
     while ends:
         end = row_keys.revision_key(ends[-1], 0)
@@ -38,6 +39,7 @@ def of_swept_store(engine: Engine, compacted: int) -> Iterator[tuple[bytes, byte
                 last = row[0]
                 yield row
             if probe.has_stopped:
+                # Continue after the last row that was read, with the first half of the rest.
                 if last:
                     first, sub = row_keys.revision_position(last)
                     start = row_keys.revision_key(first, sub + 1)

@@ -108,6 +108,7 @@ class KeyCounts:
         last = len(bounds) if end is None else bisect_left(bounds, end)  # the first leaf after the range
         if last - first == 1:
             return self._scanned(start, end)
+        # The leaves at the two ends can lie partly outside the range, and are then scanned.
         head = sizes[first] if start == bounds[first] else self._scanned(start, bounds[first + 1])
         tail = sizes[last - 1] if end is None else self._scanned(bounds[last - 1], end)
         return head + self._sums.sum_before(last - 1) - self._sums.sum_before(first + 1) + tail
@@ -146,6 +147,7 @@ class KeyCounts:
         sizes = self._sizes
         reached = self._reached
         if reached is not None:
+            # A recount is running, and will find the keys from `reached` on by itself.
             created = [key for key in created if key < reached]
             deleted = [key for key in deleted if key < reached]
         large = set()
@@ -166,7 +168,8 @@ class KeyCounts:
             self._resize(large | small)
 
     def _resize(self, leaves: set[int]) -> None:
-        """Split or merge these leaves where necessary."""
+        """Split each of these leaves that is too large. Merge any other into its predecessor if the two together are at
+        most half full."""
         bounds = self._bounds
         sizes = self._sizes
         first = len(sizes)
@@ -242,6 +245,7 @@ class KeyCounts:
         far."""
         first = len(self._sizes)
         bounds, sizes = self._leaves(rows)
+        # The first leaf always begins at b"", so that every key belongs to a leaf.
         self._bounds += bounds if first or not bounds else [b"", *bounds[1:]]
         self._sizes += sizes
         if not self._bounds:

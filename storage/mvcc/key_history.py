@@ -52,6 +52,7 @@ def _changes(
     """Yield each version of `key` up to `revision`, newest first: its revision, and the key of the row that holds its
     value, or None for a deletion."""
     start = row_keys.history_start(key)
+    # The range tombstones up to `revision` whose range contains the key, oldest first.
     covering = [
         stored for stored in tombstones.all[: tombstones.count_upto(revision)] if stored.low <= start < stored.high
     ]
@@ -60,6 +61,7 @@ def _changes(
         if is_uncovered(tombstones.uncovered, row):
             return
         main, sub = row_keys.history_position(row)
+        # The revision of the first range tombstone that deleted this version, if any did.
         deleted = 0
         while covering and (covering[-1].main, covering[-1].sub) > (main, sub):  # between this row and the previous
             tombstone = covering.pop()
@@ -70,6 +72,7 @@ def _changes(
                 return
             oldest = deleted
             yield deleted, None
+        # A change below the compaction revision is listed only if it is the value that the key had at that revision.
         if main < compacted and (oldest == compacted or not head):
             return
         oldest = main

@@ -44,6 +44,7 @@ def page(
                     name, is_folder = pages.child(key, depth, separator)
                     response.names.append(name)
                     if is_folder:
+                        # Skip the folder's other keys: the outer loop opens a new scan after them.
                         after = pages.upper_bound(name)
                         if after is None:
                             return response

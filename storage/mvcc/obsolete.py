@@ -49,6 +49,7 @@ def _replaced(engine: Engine, first: int, last: int) -> Sizes:
                 size = 0 if older is None else row_keys.size_in_history(older[1])
             else:
                 size = row_keys.size_in_history(head)
+            # A deletion's own row is freed too. Without an age, only its empty `h` row reveals a deletion.
             is_deletion = age < 0 or (not age and engine.get(change) == b"")
             yield revision, size + row_keys.CHANGE_BYTES * is_deletion
 

@@ -49,7 +49,7 @@ class Overlay:
         self._cleared: list[tuple[bytes, bytes]] = []  # ranges of stored `k` rows that are deleted
 
     def fetch(self, keys: list[bytes], *, brief: bool) -> None:
-        """Load many keys into `kvs`, until the cache is full."""
+        """Load many keys into `kvs`, until the cache is full. With `brief`, large values are not read."""
         kvs = self.kvs
         missing = list({key: None for key in keys if key not in kvs})
         for at in range(0, len(missing), FETCH_KEYS):
@@ -62,6 +62,7 @@ class Overlay:
     def get(self, key: bytes) -> bytes | None:
         if key in self.kvs:
             kv = self.kvs[key]
+            # A cached brief lacks the value, so the key must then be looked up again.
             if kv is None or not key_values.place_of(kv):
                 return kv
         return self._looked_up(key, False)
@@ -152,6 +153,7 @@ class Overlay:
         return over if brief else [pair for pair in over if pair[1] is None or not key_values.place_of(pair[1])]
 
     def count(self, start: bytes, end: bytes | None) -> int | None:
+        # The stored counts include the keys of cleared ranges and ended leases. If there are any, the caller must scan.
         stored = None if self._cleared or self._ending else self._below.count(start, end)
         return None if stored is None else stored + self.recent.growth(0, start, end)
 
@@ -170,6 +172,7 @@ class Overlay:
         for low, high in self._cleared:
             if high <= begin or stop <= low:
                 continue
+            # Cut [low, high) out of each part.
             left: list[tuple[bytes, bytes]] = []
             for first, last in parts:
                 left += [(first, min(last, low)), (max(first, high), last)]

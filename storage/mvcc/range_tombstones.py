@@ -64,6 +64,7 @@ class RangeTombstone:
 
     def ended(self, change: bytes, head: bytes) -> bool:
         """Whether this tombstone hides the change whose `h` row has the key `change` and the value `head`."""
+        # The last 12 bytes are the inverted position, so `<=` means that the change is not older than the tombstone.
         if change[-12:] <= self.bound or not self.low <= change < self.high:
             return False
         return not self.lease or row_keys.lease_in_history(head) == self.lease
@@ -109,6 +110,7 @@ class Coverage:
             if tombstone.lease:
                 self._of_leases[tombstone.lease] = (tombstone, *self._of_leases.get(tombstone.lease, ()))
             elif tombstone.low < tombstone.high:
+                # One segment replaces those in the range. The keys from its end on keep the tombstone that they had.
                 first = bisect_left(self._bounds, tombstone.low)
                 after = bisect_right(self._bounds, tombstone.high)
                 self._newest[first:after] = [tombstone, self._newest[after - 1]]
@@ -159,6 +161,7 @@ class RangeTombstones:
             (tombstone_of(value[1:], row_keys.revision_position(row)[1]), value[:1] == _CLEAN)
             for row, value in engine.scan(_ROWS, _ROWS_END)
         ]
+        # `add` fills `unclean` and `ending`. The clean tombstones belong only in `all`.
         self.add([tombstone for tombstone, clean in stored if not clean])
         self.all = tuple([tombstone for tombstone, _ in stored])
 

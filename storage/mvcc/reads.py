@@ -184,11 +184,13 @@ def range_steps(view: View, request: pb.RangeRequest, meter: Meter, counts: Page
     counts = counts or PageCounts()
     revision = request.revision if request.revision > 0 else view.head
     known = None
+    # `known` is the number of keys in the range. If it is available without a scan, a limited read can stop early.
     if limited and order is None:
         known = counts.get(start, request.range_end, revision)
         known = state.count(start, end) if known is None else known
     elif limited and bounds is None and request.sort_target == _BY_KEY and isinstance(state, LatestState):
         known = state.count(start, end)
+        # The order is descending by key.
         start = start if known is None else state.tail_start(start, end, request.limit)  # only the last keys matter
     if bounds is not None or order is not None:
         return _selected(state.entries(start, end, brief=True), state, request, meter, bounds, order, known)
@@ -296,11 +298,13 @@ def _selected(
                     in_key_order.append(meter.keep(item))
         if meter.charge(_cost(rows, len(kvs))):
             yield
+        # Discard the sorted keys that can no longer be among the first `limit`.
         if best.is_worth_pruning and not rows.done:
             for freed in best.prune():
                 meter.kept -= freed
                 if meter.charge(_SKIP_COST):
                     yield
+    # The memory of the selected keys, which is released once they are encoded.
     waiting = meter.kept - kept_before
     chosen = EntryBatches(_entries(iter(in_key_order) if order is None else best.items()), state, strips)
     pieces = yield from _encoded(chosen, False, meter, Page(), NO_LIMIT, NO_LIMIT)

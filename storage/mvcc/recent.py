@@ -106,6 +106,7 @@ class RecentState(HistoricalState):
 
     def find(self, key: bytes) -> bytes | None:
         kv = self._latest.find(key)
+        # The latest value is the right one if its mod revision is not after this state's. Otherwise ask the history.
         return kv if kv is not None and key_values.numbers_of(kv)[1] <= self._revision else super().find(key)
 
     def count(self, start: bytes, end: bytes | None) -> int | None:
@@ -128,6 +129,7 @@ class RecentState(HistoricalState):
             if entry is None:
                 yield None
                 continue
+            # First restore the deleted keys up to this one. This key is among them if it was deleted and created again.
             was_deleted = False
             while deleted and deleted[-1] <= entry[0][1:]:
                 key = deleted.pop()
@@ -137,6 +139,7 @@ class RecentState(HistoricalState):
             if mod <= self._revision:
                 yield entry
             elif not was_deleted:
+                # The key was created since then, or its value at that time is in the history.
                 yield None if create > self._revision else self._entry(history, entry[0][1:])
         while deleted:
             yield self._entry(history, deleted.pop())

@@ -110,6 +110,7 @@ class SelectedHistory:
             self._search()
         rows = self._by_revision(max_bytes) if self._unsearched else self._by_key()
         changes = changes_in(self._engine, self._tombstones, rows, max_bytes, self._wants_prev)
+        # If the size limit has left rows unconsumed, only the revisions that were returned are covered.
         self.covered = self._exhausted_at or changes[-1].revision
         return changes
 
@@ -167,6 +168,7 @@ class SelectedHistory:
                 self._unsearched.pop()
         self._credit -= self.overhead
         if not self._unsearched or len(self._positions) > 2 * POSITIONS_MAX:
+            # Keep the oldest POSITIONS_MAX positions that are still needed, and end the read at the newest of them.
             positions = sorted({position for position in self._positions if position[0] > self.covered}, reverse=True)
             if len(positions) > POSITIONS_MAX:
                 self.last = min(self.last, positions[-POSITIONS_MAX][0])
@@ -187,11 +189,13 @@ class SelectedHistory:
                 owner = key
                 skipped = 0
             if self.covered < main <= self.last:
+                # The `h` row of a deletion has an empty `head`.
                 if selected.puts if head else selected.deletions:
                     self._positions.append((main, sub))
             else:
                 skipped += 1
                 if skipped >= SKIPPED_MAX:
+                    # Seek past the versions that are too new or, if they are too old, to the next key.
                     return key + row_keys.history_bound(self.last) if main > self.last else row_keys.older_end(row)
             if self.overhead >= overhead_max:
                 return row + b"\0" if main > self.covered else row_keys.older_end(row)

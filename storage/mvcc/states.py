@@ -46,8 +46,8 @@ class State(Protocol):
         ...
 
     def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
-        """A cursor over the KeyValues in [start, end), as of this call. `limited` means that the caller might take only
-        the first few, and `counted` that it then counts the rest."""
+        """A cursor over the KeyValues in [start, end), as of this call. With `brief`, briefs can stand for large ones.
+        `limited` means that the caller might take only the first few, and `counted` that it then counts the rest."""
         ...
 
     def keys(self, start: bytes, end: bytes | None) -> Iterator[object]:
@@ -156,12 +156,15 @@ class EntryBatches(Batches):
             if handles:
                 loaded = self._state.load(handles, self._brief)
                 size = total_size(loaded)
+                # Load a whole group next time only if that many values of this mean size fit into a batch.
                 self._load_keys = _LOAD_KEYS if size * _LOAD_KEYS <= bytes_max * len(loaded) else 1
                 self.size += size
                 kvs += loaded
         return kvs
 
     def _handles(self, count_max: int, bytes_max: int, skips_max: int) -> list[bytes]:
+        """Take the next handles from the entries, until one of the three limits is reached. Counts the skipped rows,
+        and sets `done` at the end."""
         handles: list[bytes] = []
         size = 0
         for entry in self._entries:
@@ -201,6 +204,7 @@ class LatestState:
 
     def find(self, key: bytes) -> bytes | None:
         kv = self.get_many([key], brief=True)[0]
+        # For a brief, keep a lookup of the present state, so that `load` finds its value after later writes.
         if kv is not None and self._targets is None and key_values.place_of(kv):
             self._targets = self._engine.targets()
         return kv
@@ -216,8 +220,10 @@ class LatestState:
         return self.rows(first, last, brief)
 
     def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
+        # The faster iterator of plain values can neither return briefs nor skip the keys of ended leases.
         if brief or self._ending:
             return EntryBatches(self.entries(start, end, brief=True), self, brief)
+        # A large range that is read whole must not displace the engine's cache.
         once = not limited and self._key_counts is not None and self._key_counts.is_large(start, end)
         first, last = latest_rows(start, end)
         keys = self._engine.scan_keys(first, last) if counted else None

@@ -62,6 +62,7 @@ class Survivors:
         is the key's `h` key."""
         if self._has_given_up or self._ever.segment(change)[0] == NO_TOMBSTONE:
             return
+        # The newest tombstone over the key. Its survivors are known once the `r` rows from there on are collected.
         since = self._before.segment(change)[0]
         if since >= self._reached:
             return
@@ -82,6 +83,7 @@ class Survivors:
         while heap and heap[0] < start:
             self._size -= _KEY_BYTES + len(heap[0])
             self._known.remove(heappop(heap))
+        # Nothing can be skipped until all `r` rows after the tombstone of this part of the range are collected.
         if self._has_given_up or self._reached > self._last:
             return start
         since, end = self._before.segment(start)

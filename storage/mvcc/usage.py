@@ -75,6 +75,7 @@ def _measure(
         low, high = row_keys.history_start(start), row_keys.HISTORY_END if end is None else row_keys.history_start(end)
         owner = b""  # the current key, as its `h` rows begin
         total = _Sum(start)
+        # If the previous page ended among this key's rows, the remaining ones are all history.
         if cursor and start == first and position != _NEWEST:
             owner = low
             low = low + position
@@ -91,6 +92,8 @@ def _measure(
                 owner = row[:-12]
                 total = _Sum(row_keys.history_user_key(row))
                 keys.append(total)
+                # A key's newest row is live unless it is a deletion (an empty `head`), is already obsolete, or a range
+                # tombstone has deleted it.
                 if head and not (uncovered and is_uncovered(uncovered, row)) and not coverage.ended(row, head):
                     total.keys = 1
                     total.live = size
@@ -101,6 +104,8 @@ def _measure(
 
 
 def _children(keys: list[_Sum], depth: int, separator: bytes) -> list[_Sum]:
+    """Add up the sizes of the sorted `keys` for each key or folder directly below the parent, whose name is `depth`
+    bytes long."""
     children: list[_Sum] = []
     total = _Sum(b"")
     is_folder = False

@@ -138,6 +138,7 @@ class _Decoder:
                 range_end = self._bytes(end)
             else:
                 raise errors.Malformed
+        # An operand that belongs to another target counts as unset, as in etcd.
         if union_tag >> 3 != _FIRST_UNION_FIELD + target:
             number = 0
             value = b""
@@ -147,6 +148,7 @@ class _Decoder:
         if self._at == end:
             return Op()
         tag = self._number(end)
+        # In a plain encoding, one request fills the whole operation.
         if self._field_end(end) == end:
             if tag == _OP_PUT:
                 return self.put(end)
@@ -155,6 +157,7 @@ class _Decoder:
             if tag == _OP_DELETE:
                 return self.delete(end)
             if tag == _OP_TXN:
+                # Only the outermost lists are limited here. No list can have as many as `end` items.
                 return self.txn(end, depth + 1, end)
         raise errors.Malformed
 
@@ -254,6 +257,7 @@ class _Decoder:
             number |= (byte & 127) << shift
             at = at + 1
             shift = shift + 7
+            # A last byte of 0 is padding, so the form is not the shortest.
             if byte == 0:
                 break
             if byte < 128:

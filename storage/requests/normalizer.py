@@ -109,6 +109,8 @@ class _Reader:
         self._keep_unknown = keep_unknown
 
     def message(self, fields: dict[int, _Field], values: dict[int, Any], end: int, depth: int) -> None:
+        """Read one message with the schema `fields`, and merge it into `values`. A field with the wrong wire type is
+        skipped. `depth` is the number of enclosing messages."""
         if depth > DEPTH_MAX:
             raise errors.Malformed
         while self._at < end:
@@ -125,6 +127,7 @@ class _Reader:
             elif field.repeated and wire_type in (field.wire_type, _DELIMITED):
                 self._elements(field, wire_type, values.setdefault(number, []), end, depth)
             elif wire_type == field.wire_type:
+                # Setting a field of a oneof clears the others.
                 for other in field.oneof:
                     if other != number and other in values:
                         del values[other]
@@ -175,6 +178,7 @@ class _Reader:
         """Read the value that follows `tag`. Returns its shortest encoding, or b"" for a group."""
         if tag & 7 != _GROUP:
             return self._value(tag & 7, end)
+        # The field numbers of the open groups. Each must be closed by an end tag with the same number.
         groups = [tag >> 3]
         while groups:
             tag = self._varint(end)
@@ -227,6 +231,7 @@ class _Reader:
 
 
 def _encoded(fields: dict[int, _Field], values: dict[int, Any]) -> bytes:
+    """The canonical encoding of a message that _Reader has read into `values`."""
     parts: list[bytes] = []
     for number in sorted(values):
         value = values[number]
@@ -239,6 +244,7 @@ def _encoded(fields: dict[int, _Field], values: dict[int, Any]) -> bytes:
                 _append(parts, field.tag, element)
         elif field.fields is not None:
             _append(parts, field.tag, _encoded(field.fields, value))
+        # A default value is omitted, except in a oneof, where it says which field is set.
         elif not value and not field.oneof:
             continue
         elif field.repeated:

@@ -63,6 +63,7 @@ class Salvage:
         self._log = ReadableLog(wal)
         self._stores = [path for path in (store, damage.aside(store)) if is_dir(path)]
         notes = [note for note in map(damage.read_note, self._stores) if note]
+        # The newest entry that is known to have existed. A result that ends before it has lost entries.
         self._last = max(applied, self._log.last, *(note.flushed for note in notes))
         self._is_only_voter = bool(notes) and not any(others for _, others in notes)
         self.reasons: list[str] = []
@@ -95,10 +96,12 @@ class Salvage:
             with closing(source):
                 newest = source.newest_tables()
                 yield self._attempt(source, damage.read_note(path))
+            # Find the oldest state that the WAL continues, by leaving out as many of the newest tables as possible.
             for count in range(len(newest), 0, -1):
                 with suppress(StoreDamaged), closing(DamagedStore(path, self._scratch, newest[:count])) as earlier:
                     state = latest.state_of(earlier)
                     if state and state.applied and (stretch := self._continuing(state)):
+                        # A stretch from the first entry on is replayed on the empty store below instead.
                         if not stretch.continues(0, 0):
                             yield self._attempt(earlier, None)
                         break
@@ -134,12 +137,15 @@ class Salvage:
                 losses.ends_early = source.has_later_files()
             replay = EntryReplay(keyspace, losses)
             if stretch is not None:
+                # With other members, the entries above the known commit index may have been discarded by the cluster.
                 if not self._is_only_voter:
                     losses.uncommitted = range(max(index, stretch.commit) + 1, stretch.last + 1)
                 for entry in self._log.entries(stretch, index):
                     replay.apply(entry)
                 index = max(index, stretch.last)
             losses.ends_early |= index < self._last or not self._log.has_end
+            # Compact above every revision that the original store can have reached, so that no watch continues across
+            # the loss.
             _compact(engine, replace(keyspace.state, revision=keyspace.revision + replay.revisions_in_doubt + 1))
             keys = _remove_lost_keys(engine, losses)
             engine.flush()

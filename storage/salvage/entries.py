@@ -61,6 +61,7 @@ class EntryReplay:
         undecided: list[Range] = []
         for request in requests:
             self._spread_losses(entry.index, request, undecided)
+        # If any state other than keys is incomplete, the replay is blind.
         if losses.tables:
             for request in requests:
                 self._skip(entry.index, request)
@@ -73,6 +74,7 @@ class EntryReplay:
         for change in keyspace.commit(txn).changes:
             if (losses.unknown or losses.inexact) and not protobuf.is_deletion(change.event):
                 self._was_put(protobuf.parse_event(change.event).kv)
+        # Mark these keys again, because a put that was just applied may have made them known.
         for keys in undecided:
             losses.unknown.add(keys)
 
@@ -101,6 +103,7 @@ class EntryReplay:
         if isinstance(op, Put):
             if (op.ignore_value or op.ignore_lease) and op.key in losses.unknown:
                 return True
+            # With auth, a put with a lease needs the permission for all keys of that lease, some of which may be lost.
             checks_lease_keys = op.lease != 0 and self._keyspace.auth.on
             return (op.ignore_value and op.key in losses.valueless) or (checks_lease_keys and bool(losses.unknown))
         # A request that reads too much is rejected (storage.mvcc.limits), and the history was not copied.
@@ -118,7 +121,9 @@ class EntryReplay:
         if losses.unknown.overlaps(keys):
             return True
         if target == pb.Compare.VALUE:
+            # Every valueless key is also in `inexact`, which can be searched by range.
             return losses.inexact.overlaps(keys) if compare.range_end else compare.key in losses.valueless
+        # A comparison with 0 only asks whether the key exists, which is known for an inexact key.
         if target in (pb.Compare.VERSION, pb.Compare.CREATE) and compare.number > 0 and losses.inexact.overlaps(keys):
             return True
         is_revision = target in (pb.Compare.MOD, pb.Compare.CREATE)

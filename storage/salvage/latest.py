@@ -48,6 +48,8 @@ def state_of(source: DamagedStore) -> store_state.State | None:
 def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
     """Copy the latest state of `source` into the empty engine `target`, and record in `losses` what is missing. If the
     source's state row is unreadable, the target counts as having applied no entry."""
+    # Copy each kind of state other than keys. An unreadable part is a loss, unless the kind was never used. The last
+    # item of each tuple is a row whose absence proves that, if there is such a row.
     for name, start, end, sign in (
         (AUTH, b"a", b"b", AUTH_REVISION),
         (LEASES, leases.RECORDS, leases.RECORDS_END, None),
@@ -61,6 +63,7 @@ def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
     if SESSIONS in losses.tables:
         batch.delete_range(row_keys.SESSIONS, row_keys.SESSIONS_END)
     if AUTH in losses.tables:
+        # Auth stays enabled unless the source's own setting is readable.
         batch.put(AUTH_ENABLED, b"\1")
         with suppress(StoreDamaged):
             batch.put(AUTH_ENABLED, source.get(AUTH_ENABLED) or b"\0")
@@ -118,6 +121,8 @@ class _Keys:
         self._ending = {tombstone.lease: tombstone.main for tombstone in self._tombstones if tombstone.lease}
 
     def copy(self) -> None:
+        """Copy all keys, with each fallback for the ranges that the previous source could not supply. Then build the
+        index of the leases' keys."""
         gaps: list[Range] = []
         for row in self._source.scan(row_keys.LATEST, row_keys.LATEST_END):
             if isinstance(row, Hole):
@@ -156,6 +161,7 @@ class _Keys:
     def _from_history(self, keys: Range) -> Iterator[Range]:
         """Copy the keys in a range from their newest changes in the history. Yields the parts where that fails."""
         start, end = keys
+        # The history gives a key's latest state only if no range tombstone and no newest change is missing.
         if not self._has_all_tombstones or not self._is_swept_in_order():
             yield keys
             return
@@ -167,6 +173,7 @@ class _Keys:
                 continue
             change, head = row
             key = row_keys.history_user_key(change)
+            # `start` moves past each key at its first row, the newest, so the key's older rows are ignored.
             if key >= start and after_hole:  # the hole can have newer changes of this key too
                 yield start, key + b"\0"
             elif key >= start and head and not any(tombstone.ended(change, head) for tombstone in self._tombstones):

@@ -43,6 +43,8 @@ class KeySet:
         start, end = rows_of_keys(keys)
         if start < end:
             low, high = bisect_left(self._bounds, start), bisect_right(self._bounds, end)
+            # An odd index lies inside the set. Drop the bounds within the range, and add each of its ends at which the
+            # membership then changes.
             self._bounds[low:high] = [bound for bound, at in ((start, low), (end, high)) if at % 2 != inside]
 
     def overlaps(self, keys: Range) -> bool:

@@ -182,6 +182,7 @@ class _File:
             pack = LEAF_ELEMENT.pack
             heads: list[bytes] = []
             data: list[bytes] = []
+            # The element headers come first. Each has the offset of its key, counted from that header.
             offset = _ELEMENT_BYTES * count
             for at in range(count):
                 key, value = keys[at], values[at]
@@ -196,6 +197,7 @@ class _File:
         """Append a branch, and return its page number."""
         if self._builds:
             heads: list[bytes] = []
+            # As in a leaf, a key's offset is counted from its own element header.
             offset = BRANCH_ELEMENT.size * len(branch.children)
             for key, page in branch.children:
                 heads.append(BRANCH_ELEMENT.pack(offset, len(key), page))

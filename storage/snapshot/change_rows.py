@@ -70,6 +70,7 @@ class ChangeRows:
     def _change(self, main: int, sub: int, key: bytes, head: bytes, event: bytes, replaces: bool) -> None:
         history = row_keys.history_key(key, main, sub)
         self._batch.put(history, head)
+        # List the change in a `c` row, from which the next compaction finds the value that it has made obsolete.
         if replaces and main >= self._swept:
             self._visits.append((history, 0))
             if len(self._visits) == row_keys.VISITS_MAX:

@@ -96,6 +96,8 @@ class Checkpoint:
 
     @classmethod
     def _create(cls, store: Path, copy: Path, mark: int) -> Checkpoint:
+        """Make one attempt: link the store's files into the new directory `copy`, check that they have reached entry
+        `mark`, and open them."""
         copy.mkdir(0o700)
         small = copies.assemble(store, copy)
         hit("checkpoint.linked")
@@ -131,6 +133,7 @@ class Checkpoint:
                 checksum.update(piece)
                 at += len(piece)
                 yield piece
+            # Verify the file before its checksum is sent, so that the receiver keeps no damaged file.
             if file.name.endswith(".blob"):
                 blob_files.verify(self._store / file.name, fd)
             elif file.name.endswith(".sst"):

@@ -100,6 +100,7 @@ def withdraw_if_intact(store: Path) -> bool:
     path = store / named[0]
     try:
         verify(store)
+        # A table or blob file is read in full. `verify` has already covered CURRENT, MANIFEST and missing files.
         if path.suffix and exists(path):
             with open(path, "rb") as file:
                 (blob_files if path.suffix == ".blob" else rocks_tables).verify(path, file.fileno())

@@ -31,6 +31,7 @@ def replace_all(engine: Engine, salt: bytes) -> None:
     keyspace = Keyspace(engine)
     while keyspace.tombstones.unclean:  # the lease index has stale entries until then
         keyspace.sweep()
+    # A new ID must not be 0 (no lease), an existing one, or one that a range tombstone names.
     taken = {0, *keyspace.leases.granted, *(tombstone.lease for tombstone in keyspace.tombstones.all)}
     batch = Batch()
     size = keyspace.state.size

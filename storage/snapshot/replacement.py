@@ -62,6 +62,7 @@ class Incoming:
         self._next = auxiliary(store, "next")
         self._next.mkdir(0o700, exist_ok=True)
         for path in self._next.iterdir():
+            # Keep the complete data files of an earlier transfer, unless they are links to those of a damaged store.
             if not _LABEL.fullmatch(path.name) or (is_damaged and _is_same_file(path, store / path.stem)):
                 path.unlink()
         if not is_damaged:
@@ -218,6 +219,7 @@ def recover(store: Path) -> None:
     remove_copies(store)
     store_dir.finish_replacement(store)
     old, new = auxiliary(store, "old"), auxiliary(store, "ready")
+    # Do the second rename of `install` if it is outstanding. If the new store is missing, put the old one back.
     if exists(old) and not exists(store):
         (new if exists(new) else old).rename(store)
         sync_dir(store.parent)

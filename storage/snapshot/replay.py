@@ -157,6 +157,7 @@ class Replay:
         return checksum.digest()
 
     def _write_leases(self) -> None:
+        """Replace the snapshot's leases by those that exist after the replay, and rebuild the index of their keys."""
         batch = Batch()
         batch.delete_range(stored_leases.INDEX, stored_leases.RECORDS_END)
         self._engine.write(batch)

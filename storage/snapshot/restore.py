@@ -117,6 +117,7 @@ def _changes(
     """Write the changes in the snapshot's bucket `key` to `rows`. Returns the newest revision."""
     ended = {pb.Event.FromString(event).kv.lease for _, event in snapshot.entries(DELETIONS)}
     known = granted | ended  # the history names only these leases
+    # The next revision with a range tombstone is kept at hand with its stored deletions. It is -1 if none is left.
     stored = _stored_deletions(snapshot, compacted)
     large, deletions = next(stored, (-1, {}))
     main = 0
@@ -191,6 +192,7 @@ def _large_revision(
             rows.delete(main, sub, pb.Event.FromString(event).kv.key)
         elif not event and (put := next(puts, None)):
             _change(rows, main, sub, *put, leases)
+        # An invalid event, or deletions at later sub-revisions with no put left to fill this one.
         elif event or deletions:
             raise Damaged(f"the deletions at revision {main} are not those that kvorum writes")
         else:

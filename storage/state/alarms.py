@@ -129,6 +129,7 @@ class Changes:
         if request.action == _GET:
             return _body(_of_type(self.raised, request.alarm))
         if request.action == _ACTIVATE and request.alarm != pb.NONE:
+            # An active alarm is rewritten only to drop its QuotaExcess, when an operator activates it.
             if alarm not in self.raised or (stored is not None and excess is None):
                 self.raised |= {alarm}
                 self._batch.put(_key_of(*alarm), b"" if excess is None else excess.SerializeToString())

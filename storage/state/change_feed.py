@@ -83,6 +83,7 @@ class ChangeFeed:
         first = row_keys.revision_key(here.revision + 1, here.sub_revision)
         end = row_keys.revision_key(self._state.revision + 1, 0)
         events = self._engine.values(first, end).next_batch(EVENTS_MAX, max_bytes)
+        # The last revision that `events` covers entirely. Journal rows of later revisions wait for the next response.
         complete = self._position_after(events)[0]
         parts: list[bytes] = []
         at = 0
@@ -90,6 +91,7 @@ class ChangeFeed:
         rows = 0
         for key, row in self._engine.scan(journal.row_key(self._offset), journal.ROWS_END):
             revision, index = ROW_HEAD.unpack_from(row)
+            # If the row is older than the position although it is stored after it, the position is of another history.
             if revision < here.revision + (here.sub_revision > 0) or index < here.index:
                 raise errors.HistoryChanged
             if revision > complete:
@@ -150,6 +152,8 @@ class ChangeFeed:
                 raise errors.HistoryChanged
             return here.revision, 0, 0
         main = _revision_of(events[-1])
+        # Count the passed events of the last event's revision, including those of earlier responses. That revision is
+        # complete if the store has no further event of it.
         count = len(events) - _count_upto(events, main - 1, main - 1 - here.revision)
         if main == here.revision + 1:
             count += here.sub_revision
@@ -179,12 +183,14 @@ class ChangeFeed:
             self._seek_entry(position.index, revision)
         if self._offset > self._journal.end:
             raise errors.HistoryChanged
+        # Check the position's checksums against the journal row and the event before it, if these are still stored.
         if self._row_offset >= self._journal.start:
             self._check(journal.row_key(self._row_offset), self._row_crc)
         if main >= self._oldest:
             self._check(row_keys.revision_key(main, self._event_sub), self._event_crc)
         if self._offset < self._journal.start or revision + 1 < self._oldest:
             raise errors.ChangesDropped
+        # A position inside a revision must be followed by another event of that revision.
         if sub and self._engine.get(row_keys.revision_key(main, sub)) is None:
             raise errors.HistoryChanged
 
@@ -196,6 +202,7 @@ class ChangeFeed:
         """Find the journal offset for a position that has no cursor, by a binary search, and move there. That is past
         the rows of the log entries up to `index`, after which the store had `revision`. If `index` is 0, it is past the
         rows up to `revision`. Raises ChangesDropped or HistoryChanged."""
+        # Which number in a row's head the search compares: 0 is the revision, and 1 the entry's index.
         column, bound = (0, revision) if not index and revision > 1 else (1, index)
         low, high = self._journal.start, self._journal.end
         before: tuple[int, bytes] | None = None

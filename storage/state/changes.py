@@ -241,6 +241,7 @@ class Changes:
             if meta.size:
                 if meta.mod <= self.compacted:
                     raise
+                # The version and the create revision follow from the key's KeyValue just before its newest change.
                 before = (meta.mod, sub - 1) if sub else (meta.mod - 1, row_keys.SUB_MAX)
                 previous = meta_of(HistoricalState(self._engine, self._stored, *before).get(key))
                 meta = KeyMeta(previous.version + 1, previous.create or meta.mod, meta.mod, meta.lease, meta.size)
@@ -355,8 +356,10 @@ class Changes:
             value = protobuf.value_of(previous_kv)
         lease = previous.lease if request.ignore_lease else request.lease
         self.operations.put(len(key) + len(value))
+        # etcd's metrics count reading the previous value as a range.
         if request.prev_kv or request.ignore_value or request.ignore_lease:
             self.operations.range()
+        # Watchers get the key's value from before the whole record, even if the record has changed the key already.
         before_record = self._first.get(key)
         if before_record is None and self.with_prev:
             before_record = self._first[key] = self.keep_prev(previous_kv or self._before_deletion(key))
@@ -410,6 +413,8 @@ class Changes:
         key = request.key
         end = row_keys.exclusive_end(request.key, request.range_end)
         deleted = _Deleted()
+        # Collect the keys without changing anything, so that the deletion can still become a range tombstone. The
+        # limits on keys and bytes apply to the whole record.
         keys_left = max(range_tombstones.KEYS_MAX - self._sub, 0)
         for row, kv in _existing(self.overlay.entries(key, end, brief=True)):
             size = key_values.size_of(kv)
@@ -454,6 +459,8 @@ class Changes:
         return too_many or (self._limited and size > limits.DELETION_BYTES)
 
     def _collect(self, deleted: _Deleted, key: bytes, kv: bytes, returns_previous: bool) -> None:
+        """Add a key that is to be deleted to `deleted`, with its mod revision and lease. Its value is loaded only if
+        watchers need it, or the response does (`returns_previous`)."""
         deleted.keys.append(key)
         deleted.mods.append(key_values.numbers_of(kv)[1])
         lease = protobuf.lease_of(kv)
@@ -503,6 +510,7 @@ class Changes:
                 steps = _listed(overlay.lasting_entries(key, end, False), meter)
             else:
                 steps = _counted(overlay.items(key, end), meter)
+            # From the record's second range tombstone on, begin the response now, so that few cursors stay open.
             response = _started(steps, meter) if self._has_tombstone else steps
         self.overlay.clear(key, end)
         self.batch.delete_range(b"k" + key, row_keys.LATEST_END if end is None else b"k" + end)
@@ -540,6 +548,8 @@ class Changes:
             self.operations.delete()
             size += len(key)
             if self._needs_tombstone(len(keys) > range_tombstones.KEYS_MAX, size):
+                # One range tombstone deletes the lease's keys from the first to the last. If the index can have stale
+                # entries, the last key is found by reading all the others.
                 last = max(existing, default=key) if self._unclean else self.leases.last_key(id)
                 self.cost.total += limits.KEY_BYTES * range_tombstones.KEYS_MAX
                 self.overlay.end_lease(id, self.revision + 1)

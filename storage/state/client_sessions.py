@@ -108,6 +108,7 @@ class ClientSessions:
     def _load(self, engine: Engine) -> None:
         for key, value in engine.scan(row_keys.SESSIONS, row_keys.SESSIONS_END):
             name = key[1:_SESSION_KEY_BYTES]
+            # The key's length tells the three kinds of row apart: the period, a session, and a block of a session.
             if not name:
                 self.period = _PERIOD.unpack(value)[0]
             elif len(key) == _SESSION_KEY_BYTES:
@@ -121,6 +122,7 @@ class ClientSessions:
                 session = self.by_name[name]
                 block = result_blocks.decode(value)
                 block.stored = True
+                # The block from the session's own row, if any, was loaded first but must stay last.
                 session.blocks.insert(len(session.blocks) - len(session.unstored), block)
                 session.size += block.size
                 self.size += block.size
@@ -180,6 +182,7 @@ class ClientSessions:
         blocks = session.blocks
         first = ids[0]
         at = len(blocks)
+        # If the write arrives out of order, split the block whose range contains its ID: blocks must not overlap.
         if at and first < blocks[-1].high:
             at = bisect_left(blocks, first, key=_HIGH)
             if blocks[at].low < first:
@@ -259,6 +262,8 @@ class ClientSessions:
         """Make space for new sessions by closing SESSIONS_MAX / 16 of them. Each time, the user who has the most loses
         the least recently used one. A user's sessions that never wrote go first while they are at least half, so a
         flood of opens does not displace those that have results."""
+        # For each user: the sessions that never wrote and the others, each with the least recently used one last.
+        # `owners` is a heap by the negated number of sessions.
         queues: dict[str, tuple[list[ClientSession], list[ClientSession]]] = {}
         owners: list[tuple[int, str]] = []
         for owner, sessions in self._by_owner().items():
@@ -277,6 +282,7 @@ class ClientSessions:
     def _evict_results(self) -> None:
         """Discard results until all sessions together take at most 7/8 of TOTAL_BYTES_MAX. Each round halves the
         largest session of the user who keeps the most bytes."""
+        # Heaps by negated size, so that the largest comes first: of each user's sessions, and of the users.
         queues: dict[str, list[tuple[int, int, bytes]]] = {}
         owners: list[tuple[int, str]] = []
         for owner, sessions in self._by_owner().items():

@@ -77,6 +77,7 @@ class Estimate:
             low -= 1
         while high < len(ranges) and _is_before(ranges[high][0], end):
             high += 1
+        # The earlier ranges that overlap the new one. `whole` is their union with it, and the result their overlap.
         common = ranges[low:high]
         whole = (start, end)
         if common:
@@ -156,6 +157,7 @@ class Estimate:
             within = cost.examine(size)
             total = total + returned
             largest = max(largest, returned)
+            # `bound` is the most that the response can hold so far. `counted` bytes of it are already charged.
             bound = min(total, limit * largest) if limit > 0 else total
             cost.respond(bound - counted)
             counted = bound
@@ -167,6 +169,7 @@ class Estimate:
     def _sizes(self, state: State, request: Get, keys_max: int) -> Iterator[tuple[int, int]]:
         """Yield each key's stored size and its size in the response."""
         start, end = request.key, row_keys.exclusive_end(request.key, request.range_end)
+        # The request's earlier puts are not in `state` yet, and count in addition to the stored keys.
         for key, size in self._written.items():
             if start <= key and (end is None or key < end):
                 yield size, 0 if request.count_only else len(key) if request.keys_only else size

@@ -65,6 +65,8 @@ def _merge(txn: Changes, done: FastPathResult) -> None:
     begin = 0
     size = 0
     for number in range(done.puts):
+        # `rows` has four parts for each put: its `k` key, its `h` key, the event's head and the KeyValue. `ends` has
+        # the offsets at which they end.
         i = number * fast_path.ENDS
         latest_end = ends[i + offsets.LATEST_KEY_END]
         history_end = ends[i + offsets.HISTORY_KEY_END]
@@ -79,6 +81,7 @@ def _merge(txn: Changes, done: FastPathResult) -> None:
         batch.put(history_key, rows[history_end:head_end])
         size += len(kv)
         overlay.set(key, kv)
+        # The revisions since the key's previous change, or 0 for a new key. A compaction must visit an overwrite.
         age = ends[i + offsets.CHANGE_AGE]
         if age:
             txn.visits.append((history_key, age))

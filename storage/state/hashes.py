@@ -95,6 +95,8 @@ def hash_kv(
         floor = compacted()
         if upto < floor:
             raise errors.Compacted
+        # `steps` hashes the keys as of the compaction revision, and can be invalidated by a compaction. The scan of the
+        # later changes is opened now, and is not affected by one.
         end = row_keys.revision_key(upto + 1, 0)
         if summed:
             changes = engine.scan(row_keys.revision_key(max(floor, 0), 0), end)
@@ -160,6 +162,7 @@ def _state_hashes(
     sessions: Iterator[tuple[bytes, bytes]],
     meter: Meter,
 ) -> Steps[StateHashes]:
+    # The newest state and the history must give the same CRC of keys and mod revisions.
     keys, names, counted = yield from _of_newest(newest, totals, meter)
     names_in_history = 0
     for entry in history:
@@ -191,6 +194,7 @@ def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: M
         if entry is not None:
             key = entry[0][1:]
             kv = entry[1]
+            # Record the count so far for each bound that this key has reached.
             while len(counts) < len(totals):
                 bound = totals[len(counts)][0]
                 if bound is None or key < bound:
@@ -271,6 +275,7 @@ def _of_values(engine: Engine, tombstones: RangeTombstones, revision: int, meter
             handles.append(entry[1])
         if len(handles) >= load_keys:
             crc, size = _loaded(past, handles, crc)
+            # Load up to twice as many next time, as far as values of this mean size fit into LOAD_BYTES.
             load_keys = min(LOAD_KEYS, 2 * load_keys, 1 + LOAD_BYTES * len(handles) // max(size, 1))
             spent += size + LOAD_COST * len(handles)
             handles.clear()

@@ -107,6 +107,7 @@ class Journal:
             self._due_ms = time_ms
 
     def end_entry(self, revision: int) -> None:
+        # A time that is due is recorded only if the entry has changed something. `_add` covers changes other than keys.
         if self._due_ms and revision > self._due_revision:
             self._record_time()
         self._due_ms = 0
@@ -190,6 +191,7 @@ class Journal:
         row = ROW_HEAD.pack(self._row_revision, self._index) + self._row.SerializeToString()
         self._row = None
         self._batch.put(row_key(state.end), row)
+        # Trim the oldest rows beyond BYTES_MAX, in whole steps of TRIM_BYTES.
         start = max((state.end - BYTES_MAX) // TRIM_BYTES * TRIM_BYTES, 0)
         if start > state.start:
             self._batch.delete_range(row_key(state.start), row_key(start))

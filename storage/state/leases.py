@@ -198,6 +198,7 @@ def _sorted(ids: list[int], expiry: Callable[[int], int]) -> Steps[bytes]:
     for at in range(0, len(ids), _SORTED_MAX):
         if at:
             yield
+        # One integer holds the expiry above the 64 bits of the id, so it sorts by both.
         parts.append(sorted([expiry(id) << 64 | id & _MASK for id in ids[at : at + _SORTED_MAX]]))
     return (yield from _sliced(b"", tags.LEASE_LEASES_RESPONSE_LEASES, _ids(merge(*parts))))
 
@@ -299,6 +300,7 @@ class Changes:
     def last_key(self, id: int) -> bytes:
         """The greatest key attached to a lease, which must have at least one."""
         changed = self.keys_of.get(id, {})
+        # The keys that this transaction has attached, and the last stored key that it has not detached.
         candidates = [key for key, on in changed.items() if on]
         for key in self._leases.backwards(id):
             if changed.get(key, True):

@@ -77,6 +77,7 @@ def after(before: Membership, index: int, data: bytes) -> Membership:
     configuration, context = decode(data)
     if context:
         return Membership(index, configuration, pb.Membership.FromString(context))
+    # The automatic end of a joint configuration: the members stay, and only their learner flags can change.
     roster = pb.Membership(members=before.roster.members, removed=before.roster.removed, forced=before.roster.forced)
     for member in roster.members:
         member.isLearner = member.ID in configuration.learners

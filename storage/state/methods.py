@@ -207,6 +207,7 @@ def _parse(method: int, payload: bytes, max_txn_ops: int | None, keep_unknown: b
         return message, payload
     try:
         op = _decode(method, payload, max_txn_ops)
+    # The fast decoder accepts only plain encodings. Any other valid one is rewritten first.
     except errors.Malformed:
         payload = normalize(row.request, payload)
         op = _decode(method, payload, max_txn_ops)
@@ -231,6 +232,7 @@ def accept(method: int, payload: bytes, limits: Limits, strict: bool = False) ->
     KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,
     DuplicateKey, LeaseTTLTooLarge, RequestTooLarge, Unimplemented, Refused (an unknown alarm action).
     """
+    # A shortcut for the commonest read, the latest value of one key, which needs no parsing.
     key = requests.single_key(payload) if method == _RANGE else None
     if key is not None:
         serializable = payload[len(key) + 2 :] == requests.SERIALIZABLE

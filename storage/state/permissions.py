@@ -38,6 +38,7 @@ class Ranges:
         for start, end in sorted(ranges, key=lambda pair: pair[0]):
             if end is not None and end <= start:
                 continue
+            # Begin a new range after a gap, or else extend the last one, unless that is unbounded.
             last = self._ends[-1] if self._ends else b""
             if last is not None and (not self._ends or start > last):
                 self._starts.append(start)
@@ -111,6 +112,7 @@ def reads_less(before: Auth, after: Auth, name: str) -> bool:
     user = before.users.get(name)
     if user is None:
         return False
+    # A user or role that has not changed is the same object in both states.
     if user is after.users.get(name) and all(before.roles.get(role) is after.roles.get(role) for role in user.roles):
         return False
     old, new = _rights(before, name), _rights(after, name)

@@ -56,6 +56,7 @@ def single_key(payload: bytes) -> bytes | None:
     size = len(payload)
     if size > 2 and payload[0] == _KEY_TAG:
         length = payload[1]
+        # Below 0x80 the key's length takes one byte, so the key begins at offset 2.
         if 0 < length < 0x80 and (length + 2 == size or payload[length + 2 :] in _SINGLE_KEY_SUFFIXES):
             return payload[2 : length + 2]
     return None
@@ -141,6 +142,8 @@ def check_duplicates(txn: Txn, strict: bool = False) -> None:
 
 
 def _can_conflict(ops: list[Op]) -> bool:
+    """Whether a branch needs the check for duplicate keys: it has a nested transaction, or more than one put or
+    deletion."""
     changes = 0
     for op in ops:
         if isinstance(op, Txn):
@@ -162,6 +165,7 @@ def _claims(ops: list[Op], strict: bool) -> _Claims:
     on and then write. (etcd allows this by accident: it builds the interval with the end 00.) Nor does the
     deletion in a nested transaction conflict with the put in an earlier nested one.
     """
+    # The puts and deletions of the branch itself come first, then those of each nested transaction.
     parts: list[_Claims] = [(set(), [])]
     puts, deletes = parts[0]
     for op in ops:
@@ -183,6 +187,7 @@ def _claims(ops: list[Op], strict: bool) -> _Claims:
             _check_overlap(parts, strict)
         return parts[0]
     all_puts = set().union(*(part[0] for part in parts))
+    # The union is smaller than the sum if two parts put the same key.
     if len(all_puts) < sum(len(part[0]) for part in parts):
         raise errors.DuplicateKey
     all_deletes = [deleted for part in parts for deleted in part[1]]
@@ -199,12 +204,14 @@ def _check_overlap(parts: list[_Claims], strict: bool) -> None:
     or, with `strict`, of any other part. Its own part was checked before, and there a put may lie in a range that the
     other branch deletes. The check is a single pass over the sorted keys and range bounds.
     """
+    # A mark is (key, whether it is a put, part, change in the number of open ranges). At one key, bounds sort first.
     marks: list[tuple[bytes, bool, int, int]] = []
     for part, (puts, deletes) in enumerate(parts):
         marks += ((key, True, part, 0) for key in puts)
         marks += ((start, False, part, 1) for start, _ in deletes)
         marks += ((end, False, part, -1) for _, end in deletes)
     marks.sort()
+    # The number of deleted ranges that contain the current key: in all, and for each part.
     open_total = 0
     open_in = [0] * len(parts)
     for _, is_put, part, step in marks:

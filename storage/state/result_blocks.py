@@ -68,6 +68,7 @@ class Block:
         data = self.data
         count = self.count
         revision: int = _ID.unpack_from(data, _HEAD_BYTES + 8 * (count + at))[0]
+        # `statuses`, `end_at` and `bodies` are offsets. A block of successes without bodies ends at `statuses`.
         statuses = _HEAD_BYTES + 16 * count
         if len(data) == statuses:
             return Result(0, revision, b"")

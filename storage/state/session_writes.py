@@ -90,6 +90,7 @@ class SessionWrites:
         """The index in the scanner's array `numbers` up to which the fast path may apply records from index `at` on:
         they are plain puts whose IDs ascend and are new to the session. Returns `at` if the current user cannot use the
         session."""
+        # An earlier call may already have checked this run of puts.
         if at < self._new_until:
             return self._new_until
         try:
@@ -128,6 +129,7 @@ class SessionWrites:
         except errors.KvorumError as error:
             return error_result(error, txn.revision)
         in_order = id > self._highest
+        # A lower ID may be a retry. The collected results must be in the session before it is searched.
         if not in_order:
             self.flush(txn)
             txn.spent += LOOKUP_COST

@@ -81,6 +81,7 @@ def add_mark(rings: Rings, batch: Batch, first_revision: int, time_ms: int) -> R
     if is_back:
         _append(batch, _BACK, back_count, _MARK.pack(rings.fine_count, coarse_count))
         back_count += 1
+        # Charge the token bucket. It starts full again if its time has passed, or is implausibly far ahead.
         paid_ms = (paid_ms if 0 < paid_ms - time_ms < BACK_CREDIT_MS else time_ms) + BACK_COST_MS
     if is_back or not coarse_count or time_ms >= coarse_ms + COARSE_STEP_MS:
         _append(batch, _COARSE, coarse_count, mark)
@@ -125,21 +126,27 @@ class Times:
         if not self._counts[_FINE]:
             return Cut(0, 0, False)
         fine = self._samples(_FINE, self._counts[_FINE], time_ms)
+        # For `cut`, each mark becomes (the last revision before it, its time).
         marks: list[tuple[int, int]] = []
         if self._oldest(_FINE):
+            # The fine ring has dropped its oldest marks, so coarse ones cover the revisions before it.
             first_fine, fine_ms = fine[0]
             end = self._search(_COARSE, self._oldest(_COARSE), self._counts[_COARSE], _REVISION, first_fine - 1)
             for first, began in self._samples(_COARSE, end, time_ms):  # its revisions can be a whole step later
                 ended = began + COARSE_STEP_MS
                 marks += [(first - 1, began), (first - 1, fine_ms if began <= fine_ms < ended else ended)]
         marks += [(first - 1, began) for first, began in fine]
+        # The revision before the oldest mark is unknown.
         marks[0] = (0, marks[0][1])
+        # The present is the last mark. A time that is less than BACK_MS ahead of this clock does not count as future.
         marks.append((newest, time_ms + 1 if now_ms <= time_ms < now_ms + BACK_MS else now_ms))
         return cut(marks, newest, time_ms)
 
     def _samples(self, level: int, end: int, time_ms: int) -> list[tuple[int, int]]:
         """The marks that a search for `time_ms` needs, among those before number `end`: the first and the last of each
         ascending run, and the two around that time."""
+        # Each backward step of the clock starts a run. If steps have been forgotten, so are the marks before the oldest
+        # remembered one.
         steps = [self._mark(_BACK, number) for number in range(self._oldest(_BACK), self._counts[_BACK])]
         starts = [step[_FINE] if level == _FINE else step[_COARSE] for step in steps]
         oldest = max(self._oldest(level), starts[0] if self._oldest(_BACK) else 0)

@@ -71,6 +71,8 @@ def compared(view: View, compare: Compare, meter: Meter) -> Steps[bool]:
 
 
 def _compared(compare: Compare, state: State, entries: Entries, meter: Meter) -> Steps[bool]:
+    """Evaluate a comparison for all keys of `entries`, in slices. Without any key, it is evaluated for a missing
+    one."""
     empty = True
     for entry in entries:
         kv = b"" if entry is None else state.load_one(entry[1], compare.target != VALUE)
@@ -102,6 +104,8 @@ def _all_hold(writer: Changes, compares: list[Compare]) -> bool:
 
 
 def _range_holds(writer: Changes, compare: Compare) -> bool:
+    """Whether a write's comparison holds for every key of its range or, if the range is empty, for a missing key. The
+    keys that it examines add to the request's cost."""
     cost = writer.cost
     empty = True
     cost.examine(0, limits.SCAN_BYTES)
@@ -179,6 +183,8 @@ def _read(
     meter: Meter,
     operations: Operations,
 ) -> Steps[Pieces]:
+    """Evaluate the comparisons until one fails, and build the TxnResponse from the ranges of the chosen branch. A range
+    that could not be opened is an error in `branches`, which is raised only if its branch is chosen."""
     succeeded = True
     evaluated = 0
     for compare in compares:
@@ -186,6 +192,7 @@ def _read(
         if not (yield from compare):
             succeeded = False
             break
+    # `branches` is [failure, success].
     taken = branches[succeeded]
     operations.range(evaluated + len(taken))
     operations.end_txn()
@@ -296,6 +303,7 @@ def _finished(pieces: Pieces, responses: list[_Response], meter: Meter) -> Steps
     """Complete a TxnResponse: append `responses` to its first `pieces`, and run the steps of those whose bodies are not
     built yet. `meter` must have counted the memory of `pieces` and of the complete bodies already."""
     for tag, header, response in responses:
+        # Yield here if an earlier response has used up the slice.
         if meter.charge(0):
             yield
         body = response if isinstance(response, list) else (yield from response)

@@ -164,6 +164,7 @@ class WriteTxn(Changes):
         first_change = len(self.changes)
         outcome = self._apply_batch(batch)
         if self._session_writes.current is not None:
+            # A session's effect ends with the entry. This stores the results that were collected for it.
             self._session_writes.enter(self, None)
         if self.visits:
             self._write_visits()
@@ -201,6 +202,7 @@ class WriteTxn(Changes):
             self.batch.put(row_keys.origin_key(member), store_state.pack_origin(epoch, number))
         self.sessions.write(self.batch)
         self.journal.finish()
+        # The first client session raises the format, so that releases which would apply a retry twice refuse the store.
         sessions_format = formats.STORE_SHARED if self.sessions.period > 0 else 0
         format = max(self._format, sessions_format)
         state = store_state.State(self.index, self.term, self.revision, self.compacted, self.size, format)
@@ -248,6 +250,7 @@ class WriteTxn(Changes):
                 if following != cursor:
                     cursor = following
                     continue
+                # C could not apply this plain put, so it takes the general path.
                 request = _parse_at(batch, scanned.numbers(), cursor)
             if not self._set_context(request):
                 spent_before = self.spent
@@ -284,6 +287,7 @@ class WriteTxn(Changes):
             self.principal = request
         elif type(request) is pb.InSession:
             self._session_writes.enter(self, request)
+            # Every member builds the results of a session's writes, because a retry can arrive at any of them.
             self.needs_results = self._is_own or self._session_writes.current is not None
         else:
             return False
@@ -392,6 +396,7 @@ class WriteTxn(Changes):
 
     def _check_permissions(self, store_method: StoreMethod, request: object) -> None:
         """Raise the client's error if the current user may not make the request."""
+        # Only members propose a MEMBER request. ANYONE needs no login, and USER a login but no permission.
         if store_method.access is Access.MEMBER or store_method.access is Access.ANYONE:
             return
         rights = self._rights()

@@ -154,6 +154,7 @@ def _set_auth(txn: Changes, after: auth.Auth) -> None:
 
 
 def publish_member(txn: Changes, request: pb.MemberPublish) -> bytes:
+    # Check the member's previous publication too: it may have run a release without a journal until now.
     before = txn.published(request.member.ID) or request
     if min(before.feature_level, request.feature_level) < journal.LEVEL:
         txn.journal.end_history()  # that member's journal has a gap
