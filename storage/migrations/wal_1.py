@@ -137,14 +137,16 @@ def _header(directory: Path, sequence: int, ids: tuple[int, int]) -> _Header:
         raise _damaged(path, 0, "the file is missing") from None
     if len(raw) < _HEADER_BYTES or lib.crc32c(0, raw, _HEADER_BYTES - 4) != int.from_bytes(raw[-4:], "little"):
         raise _damaged(path, 0, "the header is damaged")
-    magic, version, capacity, cluster, member, log_id, own, oldest, *rest = _HEADER.unpack_from(raw)
-    if (magic, version, own) != (WAL_MAGIC, 1, sequence):
+    magic, version, capacity, cluster, member, log_id, own_sequence, oldest, *rest = _HEADER.unpack_from(raw)
+    if (magic, version, own_sequence) != (WAL_MAGIC, 1, sequence):
         raise _damaged(path, 0, f"it is not segment {sequence:#x} of a WAL of format 1")
     if (cluster, member) != ids:
         owner = f"cluster {cluster:#x}, member {member:#x}"
         raise _damaged(path, 0, f"it is of {owner}, not of cluster {ids[0]:#x}, member {ids[1]:#x}")
     index, term, hard_term, vote, commit, end, chain = rest
-    return _Header(path, capacity, log_id, own, oldest, (index, term), HardState(hard_term, vote, commit), end, chain)
+    return _Header(
+        path, capacity, log_id, own_sequence, oldest, (index, term), HardState(hard_term, vote, commit), end, chain
+    )
 
 
 def _scan(header: _Header, *, is_newest: bool) -> _Segment:

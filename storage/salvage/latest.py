@@ -50,13 +50,13 @@ def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
     source's state row is unreadable, the target counts as having applied no entry."""
     # Copy each kind of state other than keys. An unreadable part is a loss, unless the kind was never used. The last
     # item of each tuple is a row whose absence proves that, if there is such a row.
-    for name, start, end, sign in (
+    for name, start, end, usage_row in (
         (AUTH, b"a", b"b", AUTH_REVISION),
         (LEASES, leases.RECORDS, leases.RECORDS_END, None),
         (METADATA, b"m", b"n", None),
         (SESSIONS, row_keys.SESSIONS, row_keys.SESSIONS_END, row_keys.SESSIONS),
     ):
-        if not _copy_rows(source, target, start, end) and not (sign and _is_absent(source, sign)):
+        if not _copy_rows(source, target, start, end) and not (usage_row and _is_absent(source, usage_row)):
             losses.tables.add(name)
     batch = Batch()
     state = state_of(source)

@@ -69,9 +69,11 @@ def snapshot(keyspace: Keyspace) -> tuple[int, Iterator[bytes]]:
     buckets[b"meta"] = lambda: sorted(_meta(keyspace))
     for name, rows in row_keys.AUTH.items():
         buckets[name] = partial(_auth, keyspace.engine, *rows)
-    large = sorted({tombstone.main for tombstone in keyspace.tombstones.all if tombstone.main > keyspace.compacted})
-    if large:
-        buckets[DELETIONS] = partial(_deletions, keyspace.engine, large)
+    tombstone_revisions = sorted(
+        {tombstone.main for tombstone in keyspace.tombstones.all if tombstone.main > keyspace.compacted}
+    )
+    if tombstone_revisions:
+        buckets[DELETIONS] = partial(_deletions, keyspace.engine, tombstone_revisions)
     plan = bolt.plan(buckets)
     return plan.size, _checked(bolt.pages(buckets, plan))
 
@@ -91,12 +93,12 @@ def _changes(keyspace: Keyspace) -> Iterator[Entry]:
     exposed, by deleting their successors first, are left out.
     """
     tombstones = keyspace.tombstones
-    large = {_U64.pack(tombstone.main) for tombstone in tombstones.all}
+    tombstone_revisions = {_U64.pack(tombstone.main) for tombstone in tombstones.all}
     uncovered = tombstones.uncovered
     last = b""
     for row, event in keyspace.engine.scan(row_keys.REVISIONS, row_keys.REVISIONS_END):
         revision = row[1:9]
-        if not large or revision not in large:
+        if not tombstone_revisions or revision not in tombstone_revisions:
             if not (uncovered and is_uncovered(uncovered, _history_key(row, event))):
                 yield _change(b"".join([revision, _SEPARATOR, row[9:]]), event)
         elif revision != last:  # in etcd, each deleted key has its own sub-revision

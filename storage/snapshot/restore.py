@@ -116,24 +116,24 @@ def _changes(
 ) -> int:
     """Write the changes in the snapshot's bucket `key` to `rows`. Returns the newest revision."""
     ended = {pb.Event.FromString(event).kv.lease for _, event in snapshot.entries(DELETIONS)}
-    known = granted | ended  # the history names only these leases
+    known_leases = granted | ended  # the history names only these leases
     # The next revision with a range tombstone is kept at hand with its stored deletions. It is -1 if none is left.
-    stored = _stored_deletions(snapshot, compacted)
-    large, deletions = next(stored, (-1, {}))
+    stored_deletions = _stored_deletions(snapshot, compacted)
+    tombstone_revision, deletions = next(stored_deletions, (-1, {}))
     main = 0
     for revision, changes in groupby(snapshot.entries(b"key"), _revision_of):
         main = int.from_bytes(revision, "big")
-        if main == large:
-            _large_revision(rows, main, changes, deletions, known)
-            large, deletions = next(stored, (-1, {}))
+        if main == tombstone_revision:
+            _large_revision(rows, main, changes, deletions, known_leases)
+            tombstone_revision, deletions = next(stored_deletions, (-1, {}))
         else:
             for revision_key, kv in changes:
-                _change(rows, main, _REVISION.unpack_from(revision_key)[2], revision_key, kv, known)
+                _change(rows, main, _REVISION.unpack_from(revision_key)[2], revision_key, kv, known_leases)
                 if rows.full:
                     rows.write()
                     progress(rows.count)
     if deletions:
-        raise Damaged(f"it has a range tombstone at revision {large}, but no changes")
+        raise Damaged(f"it has a range tombstone at revision {tombstone_revision}, but no changes")
     return main
 
 

@@ -163,12 +163,12 @@ def _state_hashes(
     meter: Meter,
 ) -> Steps[StateHashes]:
     # The newest state and the history must give the same CRC of keys and mod revisions.
-    keys, names, counted = yield from _of_newest(newest, totals, meter)
-    names_in_history = 0
+    keys, revisions_crc, counts_match = yield from _of_newest(newest, totals, meter)
+    history_crc = 0
     for entry in history:
         if entry is not None:
-            names_in_history = _hash_key_revision(
-                row_keys.history_user_key(entry[0]), row_keys.history_position(entry[0])[0], names_in_history
+            history_crc = _hash_key_revision(
+                row_keys.history_user_key(entry[0]), row_keys.history_position(entry[0])[0], history_crc
             )
         if meter.charge(KEY_COST):
             yield
@@ -178,7 +178,7 @@ def _state_hashes(
         of_index = yield from _of_pairs(index, 0, meter)
         of_index |= _PRESENT
     of_sessions = yield from _of_pairs(sessions, 0, meter)
-    inconsistent = names != names_in_history or not counted
+    inconsistent = revisions_crc != history_crc or not counts_match
     return StateHashes(_PRESENT | keys, _PRESENT | of_leases, of_index, inconsistent, _PRESENT | of_sessions)
 
 
@@ -187,7 +187,7 @@ def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: M
     mod revisions, and whether `totals` is correct. `totals` has pairs of a key bound and the expected number of keys
     below it (KeyCounts.totals)."""
     rows = 0
-    names = 0
+    revisions_crc = 0
     count = 0
     counts: list[int] = []  # the numbers of keys below the bounds of `totals`
     for entry in newest:
@@ -202,11 +202,11 @@ def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: M
                 counts.append(count)
             count += 1
             rows = crc32(protobuf.field(_VALUE_MARK, kv), crc32(protobuf.field(_KEY_MARK, key), rows))
-            names = _hash_key_revision(key, _mod_revision(kv), names)
+            revisions_crc = _hash_key_revision(key, _mod_revision(kv), revisions_crc)
         if meter.charge(KEY_COST if entry is None else KEY_COST + len(entry[1])):
             yield
     counts += [count] * (len(totals) - len(counts))
-    return rows, names, counts == [total for _, total in totals]
+    return rows, revisions_crc, counts == [total for _, total in totals]
 
 
 def _mod_revision(kv: bytes) -> int:
