@@ -36,7 +36,7 @@ def repeated(parsed: Mapping[str, Any]) -> Iterator[str]:
     """
     inventories = parsed.get("inventory") or []
     if isinstance(inventories, list):
-        yield from (f"--inventory={_inventory(source)}" for source in inventories[1:])  # the first is INVENTORY
+        yield from (f"--inventory={_inventory(source)}" for source in inventories[1:])  # INVENTORY= has the first
     yield from (flag for name, flag in _SWITCHES.items() if parsed.get(name))
     for name, flag in _VALUES.items():
         if parsed.get(name) and parsed[name] != _DEFAULTS.get(name):

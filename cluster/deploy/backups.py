@@ -93,6 +93,7 @@ def _unit(
     text = settings.HEADER + "".join(f"{key}={_quoted(value)}\n" for key, value in values.items())
     archive = values.get("BACKUP_ARCHIVE", "")
     files = [File(path, text, 0o600)]
+    # An archive in a local directory needs a drop-in file: the unit must wait for that mount, and may write there.
     if archive.startswith("/"):
         where = in_unit(archive)
         files.append(File(_ARCHIVE_ACCESS, f"[Unit]\nRequiresMountsFor={where}\n[Service]\nReadWritePaths={where}\n"))

@@ -124,6 +124,8 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
     if host.name not in ("", machine.name):
         yield f"{alias} is the member {machine.name}: kvorum_name cannot rename it"
     peers = ("listen-peer-urls", "initial-advertise-peer-urls")
+    # The address counts as changed if kvorum_address is none of the member's hosts, or if the peer settings change to
+    # other URLs than the cluster's member list has.
     is_moved = any(settings.listed(wanted, name) != settings.listed(machine.installed, name) for name in peers)
     known = {*map(settings.host_of, (*machine.peer_urls, *settings.listed(wanted, peers[0]))), ""}
     is_elsewhere = machine.member is not None and set(machine.member.peer_urls) != set(machine.peer_urls)
@@ -173,6 +175,8 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
     if machine.host.backup_agent is not None and has_archive:
         local_backups += 1
     quota_bytes = int(quota) if quota.isdigit() and int(quota) else 2 * GIB
+    # The advice of docs/install/sizing.md: four times the quota plus 3 GiB, and two snapshots for each kind of backup
+    # on this disk.
     advised = (4 + 2 * local_backups) * quota_bytes + 3 * GIB
     free = f"{alias} has {system.free_bytes / GIB:.1f} GiB free for {settings.data_dir(machine.settings)}"
     if system.free_bytes < FREE_BYTES_MIN:
@@ -186,6 +190,7 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
     elif system.fsync_seconds > FSYNC_SECONDS_GOOD:
         site.note(f"{slow}; every write waits for one, so below {FSYNC_SECONDS_GOOD * 1000:.0f} ms is advisable")
 
+    # This host's clock counts as the wrong one if it is too far from the clocks of at least half of all hosts.
     apart = {other.alias: _clock_distance(system.clock, other.facts.system.clock) for other in site.machines}
     wrong = {other: seconds for other, seconds in apart.items() if seconds > thresholds.CLOCK_SECONDS}
     if 2 * len(wrong) >= len(apart):

@@ -24,7 +24,10 @@ from cluster.deploy.trust import Domain, anchor, is_due, is_pair, joined, parsed
 
 
 def credentials(site: Site) -> Iterator[Keep]:
-    """The steps that bring each client's directory in the secrets directory up to date."""
+    """The steps that bring each client's directory in the secrets directory up to date.
+
+    A client that has left the inventory keeps its directory, which is still updated.
+    """
     inventory = site.inventory
     keyring = site.keyring
     tls = Domain(site, CLIENTS_CA)
@@ -88,9 +91,13 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
     has no CA key to sign with, a note asks the operator for the certificate instead.
     """
     keyring = site.keyring
+    # ca.pem gets the configured CAs for clients (`tls.wanted`), and the CA behind each server certificate: those that
+    # the members serve now, and the operator's own, which they may have yet to install.
     supplied = [host.supplied[CLIENTS_CA].certificate for host in site.inventory.hosts if tls.supplied]
+    # The peers' CAs are searched too, because a member can use one certificate for both ports.
     known = tls.wanted + "".join((*tls.bundles, *Domain(site, PEER_CA).bundles, Domain(site, PEER_CA).supplied))
     chains = [chain for chain in (*tls.served, *supplied) if parsed(chain)]
+    # If no known CA has signed a chain, the client is told to trust the chain's own last certificate.
     servers = [anchor(chain, known) or parsed(chain)[-1] for chain in chains]
     present = parsed(keyring.get(f"clients/{name}/ca.pem"))
     if not site.is_complete:  # keep the CAs that unreachable members may use
@@ -99,6 +106,7 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
     if set(trusted) != set(present):
         yield "ca.pem", joined(trusted)
 
+    # The client's own certificate is needed only if a member has CAs to check it against.
     chain = keyring.get(f"clients/{name}/client.pem")
     key = keyring.get(f"clients/{name}/client.key")
     is_usable = is_pair(chain, key)
@@ -115,7 +123,7 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
     issuer = next(
         (authority for authority in reversed(tls.active) if authority.key and tls.is_accepted(authority.chain)), None
     )
-    if issuer is None:
+    if issuer is None:  # the members have yet to trust a CA that can sign
         return
     if not is_usable or not issuer.has_signed(chain) or (is_due(site, chain) and issuer.can_extend(chain)):
         chain, key = issuer.issue(site, name, (), chain, key)
@@ -147,6 +155,7 @@ def _environment(site: Site, name: str) -> str:
     }
     paths = {variable: f"clients/{name}/{file}" for variable, file in files.items()}
     values |= {variable: keyring.path(path) for variable, path in paths.items() if keyring.get(path)}
+    # A tool gets the password only if a CURVE key or a client certificate does not identify the user already.
     if site.view and site.view.auth and (password := keyring.password(name)):
         if "KVORUMCTL_CURVE_CLIENT_KEY" not in values:
             values["KVORUMCTL_USER"] = f"{name}:{password}"

@@ -3,6 +3,8 @@
 Whenever the directory's keys, users or records change, it appends a line with their fingerprint to its file `versions`.
 The members get that line before, or with, the first file that depends on it. So a copy that lacks a member's line lacks
 a change, or has made another one of its own, and would lock out what it does not know.
+
+The option TAKE_OVER lets a new secrets directory manage a cluster whose directory is lost.
 """
 
 from __future__ import annotations
@@ -74,6 +76,7 @@ def _check_identity(site: Site) -> None:
     """Raise Refusal unless the hosts have the data of one cluster, and the secrets directory is that cluster's."""
     own = site.keyring.record
     directory = site.keyring.directory
+    # Only hosts that belong to the cluster or serve are compared. If no member serves, all hosts are.
     usable = [
         machine
         for machine in site.machines
@@ -90,6 +93,7 @@ def _check_identity(site: Site) -> None:
     if len(set(clusters.values())) > 1:
         have = ", ".join(f"{alias} has {cluster}" for alias, cluster in clusters.items())
         raise Refusal(f"the hosts have the data of different clusters ({have}): an inventory describes one")
+    # The IDs of the secrets directories that have marked these hosts as theirs.
     managers = {one.facts.files.get(MARK, "").strip() for one in site.machines if one.alias in clusters} - {""}
     if managers and not own.id and not site.inventory.take_over:
         raise Refusal(
@@ -133,6 +137,7 @@ def _check_age(site: Site) -> None:
         return
     lines = _lines(keyring)
     on_members = {machine.facts.files.get(_version_path(site), "").strip() for machine in site.machines} - {""}
+    # If the file `versions` is missing, a member's version is still accepted if it has this directory's fingerprint.
     unknown = [line for line in on_members if line not in lines and (lines or not line.endswith(_fingerprint(keyring)))]
     missing = []
     if not on_members:  # release 0.3.0 recorded no versions

@@ -74,6 +74,7 @@ class CurveKeys:
         for machine in self.holders:
             keys_read = 2 if site.is_current(machine) else 1  # an earlier release does not read the next key
             accepted.append([public_key(text) for text in held(machine)[:keys_read]])
+        # Once any client has the newest key, the choice does not go back to the older one.
         is_given = newest in map(public_key, self._of_clients)
         if not accepted or is_given or (site.is_complete and all(newest in keys for keys in accepted)):
             return public_file(self.active[-1])
@@ -86,6 +87,8 @@ class CurveKeys:
         has the newest public key. Then it becomes the present key.
         """
         newest = self.active[-1]
+        # A host that has no key in use yet takes another member's, or in a new cluster the directory's oldest active
+        # key.
         present = next((held(other)[0] for other in (machine, *self.holders) if other in self.holders), self.active[0])
         copies = [*self._of_clients, *(other.facts.files.get(public_path(other), "") for other in self.holders)]
         distributed = {public_key(text) for text in copies} - {""}
@@ -111,6 +114,7 @@ class CurveKeys:
         if public_key(files.get(public_path(machine), "")) != public_key(self.for_clients):
             yield File(public_path(machine), self.for_clients)
 
+        # Collect the secret keys of all who may connect, by the name of their file in the directory of allowed keys.
         secrets = {f"{_OF_MEMBER}{_file_name(other)}": other.facts.files.get(MEMBER_KEY, "") for other in self.machines}
         if not public_key(files.get(MEMBER_KEY, "")):
             secrets[f"{_OF_MEMBER}{_file_name(machine)}"] = member_key = curve.generate("root")[1]
@@ -119,8 +123,10 @@ class CurveKeys:
         for name in sorted(site.keyring.clients):
             secrets[f"{of_client}{name}"] = site.keyring.get(f"clients/{name}/client.key_secret")
         allowed = {f"{name}.key": public_file(text) for name, text in secrets.items() if public_key(text)}
+        # A joining host also gets every key that an existing member allows, such as those added by hand.
         if self.holders and machine not in self.holders:
             allowed = _allowed(self.holders[0]) | allowed
+        # Only files with the playbook's prefixes are removed, and members' keys only while all members are reachable.
         unwanted = (of_client, _OF_MEMBER) if site.is_complete else (of_client,)
         for name in sorted({*allowed, *_allowed(machine)}):
             if name.startswith(unwanted) and name.removesuffix(".key") not in secrets:

@@ -1,4 +1,5 @@
-"""FROM_ETCD: stops etcd for the switch, and starts it again after a failure or on request. Pure.
+"""The option FROM_ETCD: stops etcd so that kvorum can take over its data, and starts it again after a failure or with
+the option UNDO. The option FROM_UNIT names etcd's systemd unit. Pure.
 
     a trial snapshot is restored ──▶ all of etcd stops ──▶ its final state is restored ──▶ kvorum starts
                                           └────── a failure, or UNDO ──▶ kvorum's data is set aside, and etcd starts
@@ -86,6 +87,7 @@ def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyri
     for alias, observed in facts.items():
         if observed.unreachable and alias not in inventory.monitoring:
             raise Refusal(f"UNDO needs all hosts, but {alias} is unreachable: {observed.unreachable}")
+    # kvorum's data is set aside only if etcd can regain its quorum.
     if having and keyring.recovery.source:
         intact = sum(etcd.is_final or etcd.running for etcd in members(facts).values())
         count = len(keyring.recovery.source.etcd_members)

@@ -1,4 +1,19 @@
-"""What the operator asks for: validates the groups and variables of an inventory (docs/install/deploy.md). Pure."""
+"""What the operator asks for: validates the groups and variables of an inventory (docs/install/deploy.md). Pure.
+
+The options of `make deploy` arrive as variables too, such as kvorum_package for PACKAGE:
+
+    PACKAGE               the release to install
+    REMOVE                the members to remove or replace
+    ROTATE, RETIRE        make new CAs or a new CURVE key; stop accepting the old ones
+    TAKE_OVER             manage a cluster whose secrets directory is lost
+    RESTORE, AT, HISTORY  restore a backup; the point of it to restore
+    AGAIN                 repeat a restore that is complete
+    SURVIVOR              the member that continues alone after a loss of quorum
+    FROM_ETCD, FROM_UNIT  move from the etcd with these endpoints and this systemd unit
+    UNDO                  go back to that etcd
+    PREPARE               restore beside the present data, and replace nothing
+    CONFIRM               the cluster's name, in place of typing it when asked
+"""
 
 from __future__ import annotations
 
@@ -28,7 +43,7 @@ MONITORING = "kvorum_monitoring"
 ETCD = "kvorum_etcd"
 """The inventory's group of etcd's hosts, for a move from etcd."""
 PREVIOUS = "previous"
-"""The value of PACKAGE that means the package before the last change (previous_package.py)."""
+"""The value of the option PACKAGE that means the package before the last change (previous_package.py)."""
 PINNED = "@sha256:"
 """The separator in PACKAGE=FILE@sha256:CHECKSUM, which names a package file and the checksum that it must have."""
 PEER_CA = "peer-ca"
@@ -158,7 +173,7 @@ class Inventory:
       confirm: the cluster's name, as the operator has given it to confirm a recovery, or "".
       path, arguments: the inventory's file, and Ansible's parsed command line, for commands.py.
       goes_back: the package is the one before the last change, and repeating the run must not go forward again.
-      is_pinned: PACKAGE has a checksum, as in a printed command.
+      is_pinned: the option PACKAGE has a checksum, as in a printed command.
     """
 
     hosts: tuple[Host, ...]
@@ -288,6 +303,8 @@ def _check_recovery(cluster: _Variables) -> None:
 
 
 def _backup(cluster: _Variables, hosts: Iterable[Host]) -> Backup | None:
+    """The backup that the options RESTORE, AT and HISTORY name, or None without RESTORE. AT gives either a
+    snapshot's checksum or a point of an archive. Raises Refusal."""
     text, moment, history = (cluster.text(f"kvorum_{name}") for name in ("restore", "at", "history"))
     if not text:
         if moment or history:
@@ -300,6 +317,8 @@ def _backup(cluster: _Variables, hosts: Iterable[Host]) -> Backup | None:
 
 
 def _place_of_backup(text: str, cluster: _Variables, hosts: Iterable[Host]) -> Backup:
+    """Parse the value of the option RESTORE: a bucket's URL, HOST:/PATH on a member, or a path on the controller.
+    Raises Refusal."""
     if is_bucket(text):
         return bucket(text, hosts)
     if "://" in text:
@@ -322,6 +341,7 @@ def bucket(location: str, hosts: Iterable[Host]) -> Backup:
 def _roles(given: Given) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """The aliases of the members and of the monitoring hosts. Raises Refusal."""
     groups = {name: hosts for name, hosts in given.groups.items() if name not in ("all", "ungrouped")}
+    # Other groups are ignored, unless one looks like a misspelling of the monitoring hosts' group.
     for name in groups.keys() - {MEMBERS, MONITORING}:
         if name == "monitoring" and MONITORING not in groups and groups.keys() <= {MEMBERS, name}:
             raise Refusal(f"the inventory has the group {name}: the playbook's is called {MONITORING}")
@@ -383,6 +403,8 @@ def _host(variables: _Variables, read: Callable[[str], str]) -> Host:
 
 
 def _settings(variables: _Variables, variable: str) -> dict[str, Value]:
+    """The member's settings in the inventory variable `variable`, by their normalized names. Raises Refusal for a
+    setting that is unknown, is managed by the playbook, or has an unusable value."""
     found: dict[str, Value] = {}
     for key, value in variables.mapping(variable).items():
         name = str(key).strip().lower().replace("_", "-")

@@ -113,7 +113,7 @@ def _state_at(point: str) -> list[str]:
 
 @dataclass(frozen=True)
 class Recovery:
-    """The record of a RESTORE, SURVIVOR or FROM_ETCD, as kept in recovery.json or prepared.json.
+    """The record of a recovery (the option RESTORE, SURVIVOR or FROM_ETCD), as in recovery.json or prepared.json.
 
     Attributes:
       request: the options, as the operator gives them.
@@ -141,7 +141,7 @@ class Recovery:
 
     @property
     def backup(self) -> str:
-        """What RESTORE names, or ""."""
+        """The backup that the option RESTORE names, or ""."""
         return options_of(self.request).get("RESTORE", "")
 
     def is_asked_for_by(self, request: str) -> bool:

@@ -2,6 +2,9 @@
 
 A cluster is founded only while the secrets directory records none, every host is reachable, and no host has data other
 than that of an unfinished founding. The cluster is recorded before any client gets its endpoints.
+
+The option REMOVE names members to remove. If such a member's host stays in the inventory and has lost its data, it
+joins again as a new member.
 """
 
 from __future__ import annotations
@@ -53,6 +56,7 @@ def check(site: Site) -> None:
             if machine.facts.data and not machine.facts.data.member and not site.model:
                 raise Refusal(f"{machine.alias}: {machine.facts.data.path} has data, but not a member's: move it away")
         return
+    # A member that matches no host may be on an unreachable host that matches no member.
     unknown = " or ".join(host.alias for host in site.unreachable if host.alias not in site.absent)
     hint = f". If it is on {unknown}, which is unreachable, give that host its kvorum_name" if unknown else ""
     problems = [
@@ -217,6 +221,7 @@ def revive(site: Site) -> Iterator[Step]:
         if machine.is_lost and _may_recover(machine) and not _is_replaced(site, machine)
     ]
     stopped = [machine for machine in down if not machine.facts.unit().running]
+    # Members that need a restart anyway come first.
     running = sorted(down, key=lambda machine: not _reasons(site, machine))
     chosen = stopped or running[:1]
     for machine in chosen:
@@ -279,6 +284,8 @@ def _voters(site: Site) -> list[Member]:
 
 
 def _has_quorum(site: Site, voters: list[Member], without: Member | None = None) -> bool:
+    """Whether a majority of `voters` is up, not counting the member `without`. A member outside the inventory counts
+    as up if its peer port accepts connections."""
     up = [one.member for one in site.machines if one.serves] + [one for one in site.strangers if one.listening]
     return 2 * sum(member in up and member != without for member in voters) > len(voters)
 
@@ -341,6 +348,8 @@ def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
         raise Refusal(f"{machine.alias} cannot join until all members are reachable and trust its certificates' CA")
     else:
         others = [other for other in site.members if other != member]
+        # initial-cluster needs a name for each member. The ID stands in for a name that is missing, or is the joining
+        # host's too.
         named = [(other.id if other.name in ("", machine.name) else other.name, other.peer_urls) for other in others]
         cluster = ",".join(
             f"{name}={url}" for name, urls in (*named, (machine.name, machine.peer_urls)) for url in urls

@@ -120,6 +120,7 @@ def _prometheus(cluster: Monitored, settings: str) -> list[File]:
         found.append(File(tls["key_file"], cluster.key, 0o640, group="prometheus", secret=True))
         found.append(File(tls["cert_file"], cluster.certificate))
 
+    # If an earlier run has inserted the job with other TLS settings, update it in place.
     for earlier in (plain, with_ca, mutual):
         settings = settings.replace(json.dumps(earlier), json.dumps(wanted))
     settings = _with_item(settings, "rule_files", rules)
@@ -161,15 +162,18 @@ def _inserted(text: str, key: str, item: str) -> str:
     newline = "\r\n" if "\r\n" in text else "\n"
     entries = root.value if isinstance(root, yaml.MappingNode) else []
     name, value = next((entry for entry in entries if entry[0].value == key), (None, None))
+    # The key is missing from a mapping in braces.
     if value is None and isinstance(root, yaml.MappingNode) and root.flow_style:
         at = text.index("{", root.start_mark.index) + 1
         comma = ", " if entries else ""
         return f'{text[:at]}"{key}": [{item}]{comma}{text[at:]}'
+    # The key is missing from an ordinary mapping, or the file is empty.
     if name is None or value is None:
         indent = " " * (entries[0][0].start_mark.column if entries else 0)
         gap = newline if text and not text.endswith("\n") else ""
         return f"{text}{gap}{indent}{key}:{newline}{indent}  - {item}{newline}"
     at = value.start_mark.index
+    # The list has one "- item" on each line. The next case is a list in brackets.
     if isinstance(value, yaml.SequenceNode) and not value.flow_style:
         return f"{text[:at]}- {item}{newline}{' ' * value.start_mark.column}{text[at:]}"
     if isinstance(value, yaml.SequenceNode):

@@ -51,6 +51,7 @@ def establish(site: Site) -> Iterator[Keep]:
         if not site.holders:
             yield _new_curve_key(site)
             return
+        # Each distinct key becomes a generation. The next keys of a rotation in progress get the higher numbers.
         present = [held(holder)[0] for holder in keys.holders]
         upcoming = [text for holder in keys.holders for text in held(holder)[1:]]
         by_public_key = {public_key(text): text for text in (*present, *upcoming)}
@@ -111,6 +112,7 @@ def requested(site: Site) -> Iterator[Keep]:
                     raise Refusal(
                         f"ROTATE=ca: on {machine.alias}, give {setting} and peer-{setting} separate files first"
                     )
+        # While the clients' CA is being rotated, neither CA gets a new generation.
         if clients not in managed or not clients.is_rotating:
             for domain in (domain for domain in managed if not domain.is_rotating):
                 newest[domain.ca] = _following(site, domain.ca)
@@ -121,6 +123,8 @@ def requested(site: Site) -> Iterator[Keep]:
         if not keys.is_rotating:
             newest[CURVE] += 1
             yield _new_curve_key(site)
+    # The option RETIRE retires all but the newest generation, even if this run has just made it. A new CA for peers
+    # needs no such record, because it retires the old one at once.
     retired = {secret: newest[secret] - 1 for secret in (CLIENTS_CA, CURVE) if newest[secret] > 1}
     if inventory.retire and retired != keyring.record.retired:
         record = replace(keyring.record, retired=retired)

@@ -44,7 +44,7 @@ def inspect(path: str) -> Package:
 
 def _of_archive(path: str) -> Any:
     with tarfile.open(path) as archive:
-        for entry in islice(archive, 20):
+        for entry in islice(archive, 20):  # ops/release/tarball.py puts shallow files first
             if entry.name.partition("/")[2] == _DESCRIPTION and (file := archive.extractfile(entry)):
                 return json.load(file)
     raise KeyError(_DESCRIPTION)

@@ -95,7 +95,7 @@ def plan(
         recovery_checks.check_request(site, inventory.buckets)
         run = replace(run, is_checked=True)
         if not run.is_rehearsal:
-            whole = replace(inventory, prepare=False)  # PREPARE would end the rehearsal before the switch
+            whole = replace(inventory, prepare=False)  # the option PREPARE would end the rehearsal before the switch
             for _ in rehearse(whole, run, facts, secrets, now, shipped):
                 pass  # only raises now what a later round would refuse
         recovery_checks.confirm(site)
@@ -183,7 +183,8 @@ def _next_stage(site: Site, phase: Phase, following: Run, shipped: watching.Ship
 
 
 def granted(run: Run) -> Run:
-    """`run`, marked so that later rounds neither repeat its one-time checks nor act on ROTATE and RETIRE again."""
+    """`run`, marked so that later rounds neither repeat its one-time checks nor act again on the options ROTATE and
+    RETIRE, which rotate keys."""
     return replace(run, is_checked=True, is_granted=True)
 
 
@@ -206,6 +207,7 @@ def _files(site: Site) -> Iterator[Step]:
         wanted = {file.path: file for file in (*copies.marks(site), _mounts(machine))}
         if site.mark and not machine.is_former:
             wanted[RECOVERED] = File(RECOVERED, site.mark + "\n")
+        # If several settings name the same path, the first file for it wins.
         for file in (*(file for source in sources for file in source.files(machine)), *_copies(site, machine)):
             wanted.setdefault(file.path, file)
         if changed := tuple(file for file in wanted.values() if file.content != machine.facts.files.get(file.path)):

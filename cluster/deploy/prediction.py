@@ -148,6 +148,7 @@ class Prediction:
         """Predict that a host replaces its data by the restored data. The first host to do so also replaces the
         cluster's member list."""
         config = settings.parse(step.config)
+        # The start of the recovery's ID makes the invented member IDs the same on all hosts, and unlike the old ones.
         recovery = self.facts[step.host].files[PREPARED][:6]
         name = settings.text_of(config["name"])
         founders = [entry.partition("=")[::2] for entry in settings.listed(config, "initial-cluster")]
@@ -161,6 +162,7 @@ class Prediction:
         self.facts[step.host] = replace(self.facts[step.host], data=data, stray_wal="")
 
     def _force(self, step: steps.Force) -> None:
+        """Predict that a member continues alone, and serves as the only member of its cluster."""
         data = self.facts[step.host].data
         config = settings.parse(step.config)
         assert data is not None

@@ -1,7 +1,8 @@
-"""Finds the package of PACKAGE=FILE@sha256:CHECKSUM, and of PACKAGE=previous: the one before the last change.
+"""Finds the file for the option PACKAGE of `make deploy`, which names the release to install, if its value is
+FILE@sha256:CHECKSUM, or `previous` for the package before the last change.
 
-The secrets directory records the latter's checksum, and where the packages of earlier runs were. The file is searched
-there by its content, because names are reused: release 0.3.0 called every package kvorum.deb.
+The secrets directory records the previous package's checksum, and where the packages of earlier runs were. The file is
+searched there by its content, because names are reused: release 0.3.0 called every package kvorum.deb.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""The steps of a *recovery*: a restore of a backup (RESTORE), a move from etcd (FROM_ETCD), or one member, the
-*survivor*, continuing alone after a loss of quorum (SURVIVOR). No I/O; only a recovery's ID is random.
+"""The steps of a *recovery*: a restore of a backup (the option RESTORE), a move from etcd (FROM_ETCD), or one member,
+the *survivor*, continuing alone after a loss of quorum (SURVIVOR). No I/O; only a recovery's ID is random.
 
     check     recovery_checks.py, and a rehearsal of the whole run (planner.py)
     prepare   record the request in prepared.json, install, and restore beside whatever serves (restoring.py)
@@ -101,8 +101,8 @@ def _begin_switch(site: Site, wanted: Recovery) -> Keep:
 def finish(site: Site) -> Iterator[Keep]:
     """The step that records the recovery as done, once the new cluster serves and all old data is set aside.
 
-    In a later run with CONFIRM and without a recovery, the step instead lets the backup agents write again to the
-    archives that a restore of another cluster's data has blocked.
+    In a later run with the option CONFIRM and without a recovery, the step instead lets the backup agents write again
+    to the archives that a restore of another cluster's data has blocked.
     """
     recorded = site.keyring.recovery
     has_former_data = any(machine.is_former for machine in site.machines)
@@ -120,11 +120,12 @@ def finish(site: Site) -> Iterator[Keep]:
 
 
 def is_foreign(site: Site) -> bool:
-    """Whether RESTORE names data that is known to be another cluster's."""
+    """Whether the option RESTORE names data that is known to be another cluster's."""
     source = site.run.source
     own = site.keyring.record.cluster
     if not (site.inventory.restore and source and own):
         return False
+    # A snapshot of etcd is always foreign. One of kvorum records no cluster ID, so only an archive can differ.
     return bool(source.etcd_members) or source.cluster not in ("", own.lstrip("0"))
 
 

@@ -1,8 +1,8 @@
 """The reasons to refuse a recovery, and what the operator is told before it. Pure.
 
-A recovery is a restore of a backup (RESTORE), a move from etcd (FROM_ETCD), or one member, the *survivor*, continuing
-alone (SURVIVOR). A restore or a move first *prepares* the new data beside the present data of each host, and then the
-hosts *switch* to it. recovery.py describes the steps.
+A recovery is a restore of a backup (the option RESTORE), a move from etcd (FROM_ETCD), or one member, the *survivor*,
+continuing alone (SURVIVOR). A restore or a move first *prepares* the new data beside the present data of each host, and
+then the hosts *switch* to it. With the option PREPARE, the run ends before the switch. recovery.py describes the steps.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def _is_displaced(site: Site, phase: Phase) -> bool:
 def _check_leftovers(site: Site) -> None:
     """Check for unfinished work of an earlier run, in a round that carries out no recovery.
 
-    - A SURVIVOR run was interrupted after it had made its member the only one: raise Refusal.
+    - A run with the option SURVIVOR was interrupted after it had made that member the only one: raise Refusal.
     - A restore was begun, but has not replaced the data: tell the operator how to finish or cancel it. If there is
       no cluster yet, raise Refusal instead, because this run would found an empty one.
     - A host would start etcd at its next boot: warn the operator.
@@ -138,6 +138,7 @@ def _majority_elsewhere(site: Site) -> list[str]:
         count = sum(not member.is_learner for member in site.members)
         running = [member.name for member in site.strangers if member.listening and not member.is_learner]
     else:
+        # No member can list the voters, so go by the endpoints that an earlier run has recorded for clients.
         count = len(clients.endpoints(site.keyring))
         reached = {address for machine in site.machines for address in machine.facts.system.reachable}
         running = sorted(reached - {machine.endpoint for machine in site.machines})
@@ -174,7 +175,7 @@ def confirm(site: Site) -> None:
 def confirm_resumption(site: Site) -> None:
     """Tell the operator about an interrupted recovery that this run continues.
 
-    If it is a SURVIVOR recovery and no member serves yet, the operator must confirm it again (Unconfirmed): the old
+    If a survivor is to continue alone and no member serves yet, the operator must confirm again (Unconfirmed): the old
     cluster may have returned and accepted writes since the first confirmation.
     """
     recorded = site.keyring.recovery
@@ -209,6 +210,7 @@ def _description(site: Site) -> Iterator[str]:
 
 
 def _present_data(site: Site) -> Iterator[str]:
+    """The line that tells the operator about the data that the recovery sets aside; none if no host has data."""
     having = {machine.alias: machine.facts.data for machine in site.machines if machine.facts.data}
     if not having:
         return

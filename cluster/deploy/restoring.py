@@ -3,6 +3,8 @@
 Each host first *prepares*: it restores the backup beside its data directory, while its member keeps running. Then it
 *switches*: it stops the member, renames the old data, and puts the restored data in its place. No member stops before
 every host has prepared, and none starts before all have switched.
+
+The option AT names the point of an archive to restore. With the option PREPARE, the run ends before any host switches.
 """
 
 from __future__ import annotations
@@ -107,6 +109,7 @@ def unprepared(site: Site, recovery: Recovery) -> list[Machine]:
 
 
 def prepare(site: Site, recovery: Recovery, machines: list[Machine]) -> Iterator[Step]:
+    """The steps that restore the recovery's backup beside the data directory of each of `machines`."""
     backup = site.inventory.restore
     source = recovery.source
     assert source

@@ -2,6 +2,8 @@
 
 The playbook passes a `Request` and gets a `Response` (ops/ansible/plugins/action/converge.py). Both contain secrets.
 A secret is durable in the secrets directory before any step that depends on it is returned.
+
+Names in capitals such as PACKAGE, AT, ROTATE and RETIRE are options of `make deploy`, which inventory.py lists.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ class Progress(Findings):
     """The state that each round passes to the next. The action plugin keeps it as JSON, and `_run` makes a `Run` of it.
 
     Attributes:
-      granted: the run's one-time checks are over, and ROTATE and RETIRE, if given, have been acted on.
+      granted: the run's one-time checks are over, and the options that rotate keys (ROTATE, RETIRE) have been acted on.
       is_unattended: there was no terminal at which to ask the operator for confirmation.
       answer: what the operator has typed when asked for confirmation, or None.
       may_fall_back: etcd is stopped for a move, and kvorum has not served. A failure then starts etcd again.
@@ -149,6 +151,7 @@ def _keyring(inventory: Inventory) -> Keyring:
 
 def _inventory(request: Request, response: Response) -> Inventory:
     """The validated variables, completed from the controller's files. Raises Refusal and OSError."""
+    # The package is only named here. It is read below, because finding it may need the secrets directory.
     written = validate(request.given, secrets_directory.read, lambda path: Package(path, "", "", ""))
     secrets = secrets_directory.locate(request.given.source, written.secrets, response.notes.append)
     keyring = Keyring(secrets, secrets_directory.load(secrets))
@@ -171,6 +174,8 @@ def _check_name(typed: str | None, keyring: Keyring) -> None:
 
 
 def _package(named: str, history: previous_package.History) -> Package:
+    """Find and describe the package that the option PACKAGE names: `previous`, a path, or a path with the checksum
+    that the file must have. Raises Refusal and OSError."""
     if named == PREVIOUS:
         return packages.inspect(history.require())
     path, is_pinned, checksum = named.rpartition(PINNED)
@@ -212,7 +217,11 @@ def _consent(inventory: Inventory, progress: Progress) -> str:
 
 
 def _source(request: Request, inventory: Inventory, response: Response) -> Source | None:
-    """Describe the backup that this run's recovery uses, if there is one. A backup is read only once in a run."""
+    """Describe the backup that this run's recovery uses, if there is one. A backup is read only once in a run.
+
+    With the option SURVIVOR, the result is the newest state in the backup buckets, which is only compared with that
+    member's.
+    """
     known = request.progress.source
     if inventory.from_etcd:
         return _source_of_etcd(request, inventory)
@@ -334,6 +343,7 @@ def _may_fall_back(request: Request, inventory: Inventory) -> bool:
     keyring = _keyring(inventory)
     if not (keyring.prepared.id or keyring.recovery.id):  # the move of another secrets directory may have stopped etcd
         return False
+    # Once the switch has begun, kvorum may be serving on a host that cannot be observed.
     if keyring.recovery.id and _unreachable(request, inventory):
         return False
     if any(observed.data for observed in facts):  # it may have served between two runs
@@ -343,7 +353,7 @@ def _may_fall_back(request: Request, inventory: Inventory) -> bool:
 
 def _plan(request: Request, inventory: Inventory, run: Run, response: Response) -> None:
     """Plan the round into `response`, or with --check the whole run. Before hosts get a new package, packages.json
-    records the one that they have, for PACKAGE=previous."""
+    records the one that they have, so that the option PACKAGE=previous can go back to it."""
     if request.check:
         _show_plan(request, inventory, run, response)
         return
@@ -369,6 +379,7 @@ def _plan_for_hosts(
         secrets = secrets_directory.load(inventory.secrets)
         plan = planner.plan(inventory, run, request.facts, secrets, time.time(), shipped)
         run = plan.following
+        # The options ROTATE and RETIRE stay pending for the next round until the planner has acted on them.
         is_waiting = bool(inventory.rotate or inventory.retire) and not run.is_granted
         granted = run.is_checked and not is_waiting
         response.progress = replace(response.progress, granted=granted, chosen=run.chosen)

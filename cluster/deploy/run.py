@@ -1,4 +1,13 @@
-"""What a run has learned and decided so far. What it was asked for is the `Inventory`, which stays constant. Pure."""
+"""What a run has learned and decided so far. What it was asked for is the `Inventory`, which stays constant. Pure.
+
+A *run* is one invocation of the playbook. It repeats *rounds*: observe the hosts, plan, and execute the steps. A
+*recovery* replaces the cluster's data. These options of `make deploy` matter here:
+
+    PACKAGE          the release to install
+    SURVIVOR         after a loss of quorum, the member that continues alone, with the data that it has
+    UNDO             go back to etcd after a move from it
+    ROTATE, RETIRE   make new CAs or a new CURVE key; stop accepting the old ones
+"""
 
 from __future__ import annotations
 
@@ -19,11 +28,12 @@ class Findings:
     """What a run works out once, and keeps for its later rounds.
 
     Attributes:
-      source: the backup or the data of etcd to restore, once it has been read. With SURVIVOR, the newest state in the
-        backup buckets, to compare the member with.
+      source: the backup or the data of etcd to restore, once it has been read. With the option SURVIVOR, nothing is
+        restored: this is the newest state in the backup buckets, so that the operator can be warned if a backup has
+        writes that the surviving member lacks.
       chosen: the ID of the recovery that this run carries out, or SKIPPED. It is "" until the first round has chosen.
-      former_package: the value of PACKAGE that undoes this run's change of package, or "" if that is not known. It is
-        None until it is worked out.
+      former_package: the value of the option PACKAGE that reinstalls the members' earlier package, for the advice after
+        a failed upgrade. It is "" if that package is not known, and None until a round has looked it up.
     """
 
     source: Source | None = None

@@ -33,6 +33,7 @@ def locate(inventory: str, configured: str, note: Callable[[str], None]) -> str:
         if len({path.resolve() for path in existing}) > 1:
             raise Refusal(f"both {existing[0]} and {existing[-1]} exist: move one away, or set kvorum_secrets")
         folder = existing[0] if existing else hidden
+    # Check whether the folder is below the inventory's directory without being hidden.
     above = source if is_dir(source) else source.parent
     if folder.is_relative_to(above) and not any(part.startswith(".") for part in folder.relative_to(above).parts):
         rename = shlex.join(["mv", str(folder), str(folder.with_name(f".{folder.name}"))])

@@ -69,6 +69,8 @@ class Machine:
         """Whether the host's configuration file can stay: it describes the member that the host is, or will be."""
         if self.facts.data:
             return settings.data_dir(self.installed) == self.facts.data.path
+        # A host without data keeps its file only to join an existing cluster, and only if the file has the right name,
+        # this host's address, and the same URL scheme for peers as the existing member `model`.
         if model is None or "name" not in own or self.host.name not in ("", own["name"]):
             return False
         urls, others = (listed(each, "initial-advertise-peer-urls", "listen-peer-urls") for each in (own, model))
@@ -93,6 +95,7 @@ class Machine:
             raise Refusal(f"{self.alias}: kvorum_address is {host.address}, but it has {', '.join(system.addresses)}")
         if not system.addresses:
             raise Refusal(f"{self.alias} has no address but loopback")
+        # Prefer an own address to which the inventory's names resolve, and else take that of the default route.
         address = (*found, *system.addresses)[0]
         candidates = (host.address,) if host.address else (address, *host.names)
         for name in candidates:
@@ -188,7 +191,7 @@ class Machine:
         if self.member is None or self.serves:
             return False
         if data is None:
-            return bool(self.member.name)
+            return bool(self.member.name)  # a member without a name has never started, so it has lost nothing
         if data.lacks_wal and self.member.name:  # without a name, it may only be starting for the first time
             return True
         return data.refused or data.member != self.member.id or (unit.exit_code == DAMAGED and not unit.running)
@@ -285,6 +288,7 @@ class Site:
         def take(matching: list[Member]) -> Member | None:
             return left.pop(left.index(matching[0])) if matching else None
 
+        # Match by the member ID in the data first, then by peer URL, and unreachable hosts by name or address.
         current = [machine for machine in self.machines if not machine.is_former]
         for machine in current:
             machine.member = take(
@@ -350,8 +354,8 @@ def _mark_of(facts: Facts) -> str:
 def _is_cluster_replaced(recovery: Recovery, seen: list[Facts]) -> bool:
     """Whether `recovery` has replaced the former cluster, or is doing so. `seen` are the facts of the reachable hosts.
 
-    A restore counts as soon as it is recorded. A recovery with SURVIVOR counts only once that member has continued
-    alone, after which its host has the recovery's ID in the file RECOVERED.
+    A restore counts as soon as it is recorded. A recovery with the option SURVIVOR counts only once that member has
+    continued alone, after which its host has the recovery's ID in the file RECOVERED.
     """
     if not recovery.id:
         return False

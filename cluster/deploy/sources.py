@@ -1,4 +1,7 @@
-"""Reads the backup that RESTORE names, so that a wrong or damaged one is refused before any host is changed."""
+"""Reads the backup that the option RESTORE names, so that a wrong or damaged one is refused before any host is changed.
+
+The options AT and HISTORY choose a point of an archive. AT can also give the checksum that a snapshot must have.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ _FLAGS = {"--history ": "HISTORY=", "--age-identity FILE": "the file {key}"}
 
 
 def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Note, now: float | None = None) -> Source:
-    """Verify and describe the snapshot or archive that RESTORE names. Raises Refusal and OSError.
+    """Verify and describe the snapshot or archive that the option RESTORE names. Raises Refusal and OSError.
 
     Args:
       path: where the backup is for this machine: `backup.location`, or the copy that was fetched from `backup.host`.
@@ -41,6 +44,7 @@ def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Not
         value of AT may mean another point by now.
       now: the time from which a relative moment is counted.
     """
+    # An archive directory on a host is fetched as a tar file.
     if backup.host and tarfile.is_tarfile(path) and not _is_snapshot(path):
         path = _unpacked(path)
     if not backup.is_bucket and not os.path.isdir(path):
@@ -81,7 +85,10 @@ def _unpacked(path: str) -> str:
 
 
 def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Source:
-    """Verify and describe the snapshot file at `path`. Raises Refusal and OSError."""
+    """Verify and describe the snapshot file at `path`. Raises Refusal and OSError.
+
+    Without `counts_keys`, the result has neither the number of keys nor the disk space that a restore needs.
+    """
     with open(path, "rb") as file:
         if backup.moment or backup.history:
             raise Refusal(f"{backup.location} is a snapshot, which has one moment: AT and HISTORY are for archives")
@@ -98,6 +105,7 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
             etcd_members = _etcd_members(database)
         except (Damaged, ValueError) as damage:
             raise Refusal(f"{backup} is not an intact snapshot of kvorum or etcd: {damage}") from damage
+        # The revision is that of the last stored change, or of a compaction if that has removed the last changes.
         newest += [meta.get(name, b"") for name in (b"scheduledCompactRev", b"finishedCompactRev")]
         revision = max(1, *(int.from_bytes(key[:8], "big") for key in newest))
         has_checksum = bool(snapshot_file.stored_checksum(file.fileno()))
@@ -145,8 +153,8 @@ def _etcd_members(database: Database) -> dict[str, str]:
 def newest_in(bucket: Backup, note: Note) -> Source | None:
     """The newest state of the archive in a bucket, or None if it cannot be read.
 
-    This needs no decryption key. A failure is only reported through `note`, because a recovery with SURVIVOR must work
-    without the archive.
+    This needs no decryption key. A failure is only reported through `note`, because a member must be able to continue
+    alone (the option SURVIVOR) without the archive.
     """
     try:
         with _settings_of_bucket(bucket), open_store(bucket.location, wait=False) as store:

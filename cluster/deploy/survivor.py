@@ -13,7 +13,7 @@ from cluster.deploy.steps import Disable, File, Force, Refusal, Step
 
 
 def named(site: Site) -> Machine:
-    """The machine that SURVIVOR names. Raises Refusal if it is not reachable, or has no usable data."""
+    """The machine that the option SURVIVOR names. Raises Refusal if it is not reachable, or has no usable data."""
     name = site.inventory.survivor
     found = next((machine for machine in site.machines if name in (machine.alias, machine.name)), None)
     if found is None:

@@ -226,7 +226,9 @@ class Domain:
         """The bundle `current` with every wanted CA added, and without the retired CAs once no certificate in use
         depends on them (rules 1 and 3 in the module's header)."""
         wanted = parsed(self.wanted)
+        # With the operator's own bundle, every CA that is not in it is a candidate for removal.
         old = parsed(current if self.supplied else "".join(authority.pem for authority in self.retired))
+        # With the operator's own bundle for clients, no certificate in use delays the removal of a CA.
         needed = self.in_use if self.ca == PEER_CA or not self.supplied else []
         is_unused = self._sees_all and not any(
             anchor(chain, joined(old)) and not anchor(chain, self.wanted) for chain in needed
@@ -263,6 +265,8 @@ class Domain:
 
         accepted = self._accepted_authority()
         serving = self._signer_of(self.served)
+        # Keep to the CA of the certificates in use. Once a CA is retired, prefer the active one, if all members trust
+        # it.
         issuer = (accepted or serving) if self.retired else (serving or accepted)
         if not is_pair(installed.chain, installed.key):
             return self._new_certificate(machine, installed, issuer)

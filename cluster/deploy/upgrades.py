@@ -63,6 +63,7 @@ def check(site: Site) -> None:
 def _check_outdated_command(site: Site) -> None:
     """Raise Refusal if a command that was printed before an upgrade would now take the members back to its package."""
     inventory = site.inventory
+    # A printed command pins its package. Such a command is suspect only if it has no recovery left to carry out.
     only_confirms = bool(inventory.confirm) and not inventory.recovery
     if not inventory.is_pinned or not (site.run.chosen == SKIPPED or only_confirms):
         return
