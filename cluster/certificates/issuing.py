@@ -151,6 +151,8 @@ def _issue(
     days: int,
     key: PublicKey,
 ) -> bytes:
+    """Sign a certificate for the public key `key`. Returns it in PEM format, followed by the intermediate CAs. It
+    expires after `days`, or with the first of its CAs to expire. Raises CertificateError."""
     above = signers(ca)
     ca_key = _key(ca.key)
     issuer = above[0].parsed
@@ -164,6 +166,7 @@ def _issue(
         authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
     builder = builder.issuer_name(issuer.subject).add_extension(authority, critical=False)
     if names:
+        # RFC 5280 requires the extension to be critical if the subject is empty.
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=not list(subject))
     if usages:
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)

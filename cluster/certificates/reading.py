@@ -101,6 +101,7 @@ def _described(parsed: x509.Certificate) -> Certificate:
         hosts=tuple(str(entry.value).lower() for entry in names if isinstance(entry, x509.DNSName | x509.IPAddress)),
         starts=parsed.not_valid_before_utc.timestamp(),
         ends=parsed.not_valid_after_utc.timestamp(),
+        # A version 1 certificate has no extensions, so it counts as a CA if it names itself as its issuer.
         is_ca=constraints.ca if constraints else parsed.version is x509.Version.v1 and parsed.issuer == parsed.subject,
         serves=any_usage or ExtendedKeyUsageOID.SERVER_AUTH in (usages or ()),
         connects=any_usage or ExtendedKeyUsageOID.CLIENT_AUTH in (usages or ()),
@@ -136,6 +137,7 @@ def path(chain: Sequence[Certificate], trusted: Sequence[Certificate], now: floa
     """
 
     def extensions(found: list[Certificate]) -> Iterator[list[Certificate]]:
+        """Yield each path that begins with `found`, and ends at a trusted certificate or one without a known signer."""
         candidates = () if found[-1] in trusted else dict.fromkeys((*trusted, *chain))
         signers = [ca for ca in candidates if ca not in found and ca.is_ca and ca.signed(found[-1])]
         if not signers:

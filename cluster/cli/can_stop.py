@@ -144,6 +144,8 @@ class _Member:
         verdict = can_stop(survey, self._id)
         if verdict.answer in (Answer.YES, Answer.ONLY_VOTER):
             return verdict
+        # Members that could not be surveyed may be alive all the same. Finding that out takes seconds, so it is done
+        # only if the answer so far is no or unknown.
         return can_stop(survey, self._id, self._in_contact(survey))
 
     def _in_contact(self, survey: Survey) -> set[int]:

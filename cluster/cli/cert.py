@@ -213,6 +213,7 @@ def _write_bundle(path: str, trusted: list[Certificate]) -> None:
 def _ca(given: argparse.Namespace) -> Pair:
     certificate = _certificate_path(given.ca)
     key = given.ca_key or _key_path(certificate)
+    # This only checks the file, so that an error names it alone.
     _certificates(certificate)
     ca = Pair(_read(certificate), _read(key))
     with _naming_file(f"{certificate} with {key}"):

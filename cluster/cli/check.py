@@ -116,6 +116,7 @@ class _Check:
                     self.fail(f"{problem}: its directory does not exist")
                 continue
             try:
+                # Port 0 tests only the address, and leaves the real port to a node that may be running.
                 listeners.bound(f"{url.rpartition(':')[0]}:0").close()
             except OSError as error:
                 self.fail(f"{problem}: {error.strerror}", error)
@@ -136,6 +137,7 @@ class _Check:
             elif problem := self._writable("log-outputs", output, makes_parents=True):
                 self.warnings.append(f"{problem.text}; the log goes to stderr")
         self.errors += filter(None, errors)
+        # The first item of `errors` is about the data directory.
         if not errors[0] and not _is_left_to_systemd(config.data_dir):
             try:
                 data_dir.inspect(config)
@@ -202,11 +204,13 @@ class _Check:
         path = os.path.abspath(path)
         nearest = next(str(one) for one in (Path(path), *Path(path).parents) if os.path.lexists(one))
         problem = f"cannot write {path} (--{setting})"
+        # `nearest` is the path or its closest existing ancestor. It must be a directory, unless it is the file itself.
         if os.path.isdir(nearest) != (is_directory or nearest != path):
             return _Error(f"{problem}: {nearest} is {'a' if os.path.isdir(nearest) else 'not a'} directory")
         if not os.access(nearest, os.W_OK | (os.X_OK if os.path.isdir(nearest) else 0), effective_ids=True):
             return _Error(f"{problem}: Permission denied at {nearest}", is_denied=True)
         parent = os.path.dirname(path)
+        # The audit log's directory also comes into being if the data directory is in it, which the node creates first.
         is_made_first = makes_parents or (setting == "audit-log" and service.is_within(self._config.data_dir, parent))
         if not is_directory and nearest not in (path, parent) and not is_made_first:
             return _Error(f"{problem}: its directory does not exist")

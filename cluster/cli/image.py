@@ -51,6 +51,8 @@ def _settings(
     """
     bitnami = Bitnami(given, is_standalone=is_standalone)
     values = bitnami.settings(flags, warn)
+    # The settings as release 0.4.0 read them, without Bitnami's conventions, show where an existing member has its
+    # data.
     plain = sources.gather(flags, given, lambda repeated: None)
     if is_standalone and is_dir(VOLUME / "etcd") and not sources.named_file(flags, given):
         plain["data-dir"] = plain.get("data-dir") or str(VOLUME / "etcd/data")
@@ -87,6 +89,7 @@ def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str
     wanted = values.get("data-dir") or (volume if is_dir(VOLUME) else "")
     if variable and wanted == variable and not _has_data(wanted) and _has_data(volume):
         raise ConfigError(f"{volume} has data, but ETCD_DATA_DIR={wanted} has none. Remove that variable")
+    # If the conventions change neither the directory nor the name, there is no other place to look for data.
     if (wanted, values.get("name")) == (plain.get("data-dir", ""), plain.get("name")):
         return wanted
     given = plain.get("data-dir", "")

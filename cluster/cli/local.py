@@ -100,6 +100,8 @@ def main(count: int, data_dir: str | None, base_port: int | None, settings: Mapp
         try:
             if data_dir is None:
                 data_dir = held.enter_context(tempfile.TemporaryDirectory(prefix="kvorum.local-"))
+                # A temporary cluster gets small WAL segments, unless a flag or a variable may have allowed larger
+                # entries.
                 if "max-request-bytes" not in settings and not any(name.startswith("KVORUM_") for name in environment):
                     environment |= _small_files()
             if base_port == 0:

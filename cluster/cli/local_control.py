@@ -56,6 +56,7 @@ class Control:
             self._read()
         if self._report:
             self._report_if_ready()
+        # At the end of the input, stop the cluster, but only after the last command's "ok" has been printed.
         if self._has_ended and not self._input and self._report != _OK:
             self._manager.stopping = True
         elif not self._report and b"\n" in self._input:
@@ -69,6 +70,7 @@ class Control:
             received = os.read(0, COMMAND_BYTES_MAX)
             self._has_ended = not received
             self._input += received
+        # An unfinished last line, or an overlong one, counts as a command too.
         if self._input and b"\n" not in self._input and (self._has_ended or len(self._input) >= COMMAND_BYTES_MAX):
             self._input += b"\n"
 
@@ -96,6 +98,7 @@ class Control:
         if len(words) != 2 or words[0] not in ("stop", "start") or words[1] not in processes:
             return f"error: expected `stop NAME` or `start NAME`, with one of {', '.join(processes)}"
         verb, name = words
+        # `start_at` is when the process manager starts the node: None for never, and 0.0 for at once.
         if verb == "stop":
             processes[name].start_at = None
             self._manager.stop([name], grace_seconds=self._grace_seconds)

@@ -36,7 +36,11 @@ class _Failure(Exception):
 
 
 def main(data_dir: str, config_file: str, password_file: str, *, prompt: bool) -> int:
-    """Read the new password, and give it to root. Returns the exit code. Raises ConfigError."""
+    """Read the new password, and give it to root. Returns the exit code. Raises ConfigError.
+
+    With `prompt`, the password is asked for at the terminal. Otherwise it is read from `password_file`, which is "-"
+    for standard input, and "" for the member's own root-password-file.
+    """
     try:
         node = _find_node(data_dir, config_file)
         _require_authentication(node)

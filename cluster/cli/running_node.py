@@ -44,6 +44,7 @@ def find_data_dir(config_file: str) -> str:
     values = gather({"config-file": config_file or UNIT_CONFIG}, os.environ, lambda _: None)
     given = values.get("data-dir", "")
     name = values.get("name") or "default"
+    # A relative path is tried in this process's working directory, and then in the unit's.
     for home in (None, Path(UNIT_DIRECTORY)):
         directory = places.existing(given, name, home)
         if directory is not None and files.has_member(directory):

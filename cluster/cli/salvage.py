@@ -105,6 +105,7 @@ def _new_password(path: Path) -> bytes:
 
 
 def _report(result: driver.Salvaged) -> Iterator[str]:
+    """The lines that list what the salvaged data lacks, or what is uncertain in it."""
     losses = result.losses
     if losses.ends_early:
         yield (

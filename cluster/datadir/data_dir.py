@@ -165,6 +165,7 @@ class DataDir:
             replace_file(self.path, files.EPOCH, "0\n")
         else:
             identity = identity._replace(adopted=recorded.adopted)
+            # A file that still has `restored_wal_dir` is left as it is, unless another field has changed.
             if identity == recorded._replace(restored_wal_dir=None):
                 return
         replace_file(self.path, files.MEMBER, identity.encode())
@@ -322,7 +323,11 @@ def lock(path: str) -> int:
 
 
 def replace_file(directory: str, name: str, text: str, *, durable: bool = True) -> None:
-    """Replace the file `name`. A crash leaves the old or the new content; on return the new one is durable."""
+    """Replace the file `name`. A crash leaves the old or the new content; on return the new one is durable.
+
+    With `durable=False`, nothing is synced. A reader still sees the old or the new content, but after a power failure
+    the file may be outdated or incomplete.
+    """
     path = os.path.join(directory, name)
     atomic_file.write(f"{path}.new", text.encode(), mode=0o600, sync=durable)
     hit(f"datadir.{name}.before_rename")

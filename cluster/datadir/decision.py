@@ -272,12 +272,14 @@ def _is_outdated(seen: Observation, identity: Identity, config: NodeConfig) -> b
     token = config.initial_cluster_token
     joins = config.initial_cluster_state == "existing"
     wants_new_cluster = ownership.is_explicit(token) and token != identity.token and not joins
+    # Peers have refused or contacted the member, so its cluster is known to exist.
     knows_its_cluster = seen.is_refused or seen.was_contacted
     is_restored = seen.wal is Wal.RESTORED
     members = identity.members or ()
     if is_restored and not _wants_backup(config):  # the backup could not be restored again
         return wants_new_cluster and knows_its_cluster
     has_other_id = not joins and identity.member_id != config.member_id  # also after an attempt to join
+    # The member began with peers, but the settings no longer have --initial-cluster.
     has_lost_its_list = len(members) > 1 and not config.peers and not config.initial_cluster_text
     if has_other_id and seen.is_refused and not has_lost_its_list:
         return True
@@ -288,6 +290,7 @@ def _is_outdated(seen: Observation, identity: Identity, config: NodeConfig) -> b
     has_other_list = _addresses(members) != _addresses(config.members)
     if token != identity.token or has_other_id or has_other_address or has_other_list or seen.has_other_backup:
         return True
+    # The identity is unchanged. An empty founder is still outdated if the settings now ask it to join or to restore.
     began_as_founder = not is_restored and not knows_its_cluster
     return began_as_founder and (joins or _wants_backup(config))
 

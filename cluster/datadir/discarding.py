@@ -55,6 +55,7 @@ def _keep_contact(seen: Observation, identity: Identity) -> None:
     only other evidence may be in files that are deleted with the member."""
     token = token_fingerprint(identity.token or "").hex()
     known = contacts.read(seen.data_dir)
+    # A refusal needs no further record if contacts.json already has the node's own cluster under this token.
     explains_refusal = any(contact.relation is Relation.OWN and contact.own_token == token for contact in known)
     if identity.joined or seen.was_contacted or (seen.is_refused and not explains_refusal):
         urls = {member.id: ",".join(member.peer_urls) for member in identity.members or ()}

@@ -81,8 +81,11 @@ def forced_entry(
         for membership in memberships
         for member in [*membership.roster.removed, *membership.roster.members]
     }
+    # The member keeps the peer URLs that the cluster has for it. All that remain in `known` count as removed.
     members = [pb.Member(ID=own.ID, peerURLs=known.pop(own.ID, own).peerURLs)]
     roster = pb.Membership(members=members, removed=[known[id] for id in sorted(known)])
+    # The members that only this entry removes are recorded with the time, by which they later decide whether they may
+    # start (cluster/startup/lost_member.py).
     lost = sorted(known.keys() - memberships[0].removed.keys())
     roster.forced.extend([*memberships[0].roster.forced, *(pb.ForcedRemoval(ID=id, time_ms=time_ms) for id in lost)])
     last_term = found.terms[-1][1] if found.terms else found.prev[1]

@@ -24,7 +24,7 @@ class Identity(NamedTuple):
       members: the members at its first start.
       snapshot_id: identifies the backup from which the cluster was restored; 0 if there was none.
       adopted: whether the restore was an automatic import of etcd's data.
-      restored_wal_dir: where the restore put the WAL. The first start removes this field.
+      restored_wal_dir: where the restore put the WAL. It is dropped when a start rewrites the file for another reason.
     """
 
     cluster_id: int

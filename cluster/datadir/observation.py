@@ -224,6 +224,7 @@ def _wal(seen: Observation) -> Wal:
         return Wal.NO_SEGMENTS
     if seen.is_admitted:
         return _admitted_wal(seen)
+    # No node has run in this restored directory, so a WAL with further entries was written with another one.
     is_restored = seen.identity is not None and seen.identity.restored_wal_dir is not None
     if is_restored and _has_no_epochs(Path(seen.data_dir)) and _is_longer_than_restored(wal):
         return Wal.FOREIGN

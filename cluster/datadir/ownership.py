@@ -43,6 +43,7 @@ def mismatch_reason(owner: Owner, config: NodeConfig) -> str:
     if config.force_new_cluster:
         return ""
     own = own_entry(config)
+    # The settings give this member the name or an address that the directory records.
     is_known = _overlap(own, owner.member)
     if _has_other_token(owner, config, is_known=is_known):
         return (
@@ -60,6 +61,8 @@ def mismatch_reason(owner: Owner, config: NodeConfig) -> str:
             f"belongs to member {owner.member_id:x} ({owner.name}), but the settings describe another member of its "
             f"cluster ({config.name}). {remedy}"
         )
+    # A restore without --name and --initial-cluster records only a default member, which says nothing about its
+    # cluster.
     is_unnamed_restore = bool(owner.snapshot_id) and owner.name == "default" and len(owner.members) == 1
     shares_a_member = any(_overlap(peer, recorded) for peer in config.peers for recorded in owner.members)
     if config.peers and not shares_a_member and not is_unnamed_restore:

@@ -78,6 +78,8 @@ def discard(data_dir: str, wal_dir: str, store: str) -> None:
     is_emptied = (data / SUCCESSOR).read_text() == NO_SUCCESSOR
     if not is_emptied:
         member_file.read(data_dir, SUCCESSOR)  # raises if it is damaged
+    # refused.json may have stood in for the mark, and is deleted below. After a crash, the member must still count as
+    # provisional.
     mark(data_dir)
     sync_dir(data_dir)
     _delete_wal(Path(wal_dir))

@@ -63,6 +63,7 @@ def prepare(store: Path, unapplied: Iterable[Entry], forced: Entry, bump: int) -
         batch.put(row_keys.STATE, store_state.pack_state(state))
         engine.write(batch)
         engine.flush()
+    # Give the copy the two files that a snapshot from a peer has, so that it can be installed like one.
     damage.write_note(copy, damage.Note(forced.index, 0))
     (copy / "CONTENTS").write_text(json.dumps([forced.index, forced.term, members.hex()]))
     for path in (*store_dir.files(copy), copy, copy.parent):
@@ -74,6 +75,7 @@ def prepare(store: Path, unapplied: Iterable[Entry], forced: Entry, bump: int) -
 def commit(wal: WriteAheadLog, before: HardState, after: HardState) -> None:
     """Commit the bump by restarting the log after the forced entry (step 2). `after` has the term and the index of that
     entry. Raises OSError."""
+    # The term comes first. The commit index may rise only once the log has been restarted at that index.
     wal.append(after._replace(commit=before.commit), [])
     wal.restore(after.commit, after.term)
     wal.append(after, [])

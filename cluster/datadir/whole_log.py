@@ -30,6 +30,7 @@ def copy_store(store: Path, copy: Path, link: Callable[[Path, Path], None]) -> N
             raise StoreDamaged(f"{store / 'CURRENT'} is missing")
         return
     copies.assemble(store.resolve(), copy, link)
+    # The copy also gets the records of the last flushed entry and of known damage (storage/snapshot/damage.py).
     for name in ("NOTE", "DAMAGED"):
         if exists(store / name):
             shutil.copyfile(store / name, copy / name)

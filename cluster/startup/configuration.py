@@ -34,6 +34,8 @@ def configuration(values: Mapping[str, str]) -> NodeConfig:
         logs = [one for one in places.candidates(wal, name) if os.path.isdir(one) and not files.is_vacant(str(one))]
         settings["wal-dir"] = str(places.only(logs, "wal-dir") or places.for_new_data(wal, name))
     config = _resolve(find_members(settings))
+    # A relative or missing --data-dir can mean several directories. Refuse if another of them has data of etcd that
+    # this member has not imported or replaced.
     others = [other for other in places.candidates(given, name) if other != directory]
     if others and files.has_member(directory):
         try:

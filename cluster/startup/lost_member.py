@@ -49,8 +49,11 @@ def judge(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.Me
         if not times or not roster.now_ms or _lists(roster, own):
             continue
         urls = ", ".join(url for member in roster.members for url in member.peerURLs)
+        # The member's cluster has had a leader since the forced removal, so it was not lost.
         if led_age <= roster.now_ms - min(times):
             return Verdict.START, urls
+        # Voters that have not responded, and are not in the survivor's cluster, may still have a leader if they are a
+        # majority.
         silent = quorum.voters - {own, *rosters, *(member.ID for member in roster.members)}
         return Verdict.WAIT if len(silent) > len(quorum.voters) // 2 else Verdict.LOST, urls
     return Verdict.START, ""

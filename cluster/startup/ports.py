@@ -166,6 +166,7 @@ class Ports:
             claim.listen(_REQUESTS_MAX)
         except OSError as error:
             claim.close()
+            # Either another node has the claim, or abstract sockets are forbidden, and only the port itself can tell.
             return error.errno != errno.EADDRINUSE and _is_free(url)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
             is_fixed = probe.connect_ex(_name(_port(url), "fixed")) == 0

@@ -60,7 +60,7 @@ class TlsWatch:
         if node.tls and not any(map(listeners.encrypted, node.listen_gateway)):
             spares.append(node.tls.arguments)
         watch = cls(ffi, lib, node.run_dir, "raft", spares, [(certificate, peers.ca) for certificate, _ in pairs])
-        if not spares and not peers.ca:
+        if not spares and not peers.ca:  # there is no file to watch
             watch._due = float("inf")
         return watch
 

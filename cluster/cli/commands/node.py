@@ -23,7 +23,10 @@ _ETCD_VERSION = f"etcd Version: {version.ETCD}"
 
 
 def add(commands: Any, *, as_etcd: bool) -> None:
-    """Add the command to the subparsers of `kvorum`."""
+    """Add the command to the subparsers of `kvorum`.
+
+    With `as_etcd`, --version prints etcd's line first.
+    """
     node = commands.add_parser(
         "node",
         help="run one member of a cluster",

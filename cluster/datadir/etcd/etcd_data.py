@@ -192,7 +192,11 @@ def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_rec
 
 def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
     """Update the receipt with the present sizes and times of the etcd files that it accepts, so that the next start
-    need not read their content again. Raises OSError."""
+    need not read their content again. Raises OSError.
+
+    `may_lack_receipt` says that an earlier release, which wrote no receipt, has restored the member. Its receipt is
+    then created.
+    """
     receipt = etcd_receipt.load(config.data_dir)
     present = []
     for database in _databases(config, places.alternatives(Path(config.data_dir), config.name)):
@@ -202,6 +206,7 @@ def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
         if present:
             etcd_receipt.save(config.data_dir, present)
     elif not receipt.has_times or not set(present) <= set(receipt.known):
+        # Keep the records of data that is not here now.
         absent = [known for known in receipt.known if known.content not in {data.content for data in present}]
         etcd_receipt.save(config.data_dir, present + absent)
 
@@ -215,6 +220,8 @@ def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, ma
     if receipt is not None:
         is_known = receipt.covers(data)
     else:
+        # Without a usable receipt, only a member that an earlier release has restored accepts etcd's data. It goes by
+        # times instead of content, and gives unreadable files the benefit of the doubt.
         has_old_receipt = os.path.exists(os.path.join(config.data_dir, etcd_receipt.NAME))  # also after a rollback
         is_known = (may_lack_receipt or has_old_receipt) and (
             data.content == UNREADABLE

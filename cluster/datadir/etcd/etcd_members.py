@@ -62,6 +62,8 @@ def replay(database: Database, entries: Sequence[Entry], *, is_whole: bool, appl
     for change in changes:
         id = change.id
         is_applied = change.position <= applied
+        # Skip a change that etcd has cancelled (ID 0) or must refuse, and one that the database's members reflect
+        # already.
         if not id or id in removed or (is_applied and not is_whole):
             continue
         if change.kind == REMOVE:
@@ -77,6 +79,8 @@ def replay(database: Database, entries: Sequence[Entry], *, is_whole: bool, appl
             if id in members:
                 members[id] = members[id]._replace(urls=change.member.urls)
         elif id not in members:
+            # A second learner may have exceeded --max-learners. It did if the database has applied the change, and yet
+            # has no trace of the member.
             is_further_learner = change.kind == ADD_LEARNER and any(other.is_learner for other in members.values())
             is_refused = is_further_learner and is_applied and id not in stored and id not in stored_removed
             if not is_refused:
@@ -101,6 +105,7 @@ def _takes_a_used_url(change: _Change, members: dict[int, _Member]) -> bool:
 
 
 def _change(entry: Entry) -> _Change:
+    # raftpb.ConfChange: field 2 is the type, 3 the member's ID, and 4 the member as JSON.
     message = fields(entry.data)
     context = message.get(4) or b"{}"
     is_promotion = bool(json.loads(context).get("isPromote"))

@@ -134,8 +134,11 @@ def is_newer_than_release(data_dir: str, files: Files, data: Data) -> bool:
         from cluster.datadir.etcd import etcd_state  # loads protobuf
 
         return exists(epoch) and etcd_state.has_written_since(files, epoch.stat().st_mtime_ns)
+    # etcdutl has written the database. Without the earlier release's record, compare its time with member.json's.
     if not exists(receipt):
         return exists(member) and data.restored_at > member.stat().st_mtime_ns  # a migration renames it
+    # That record has the imported database's time, as its text and as its own modification time. If the two differ, the
+    # directory was copied without its times, which then prove nothing.
     known = receipt.stat().st_mtime_ns
     written = receipt.read_bytes().strip()
     return written.isdigit() and _is_same_time(int(written), known) and data.restored_at != known

@@ -82,6 +82,7 @@ def missing_change(database: Database, entries: Iterable[bytes]) -> str:
     for entry in entries:
         if v2_request(entry) is None:
             request = fields(entry)
+            # Field 2 of the header is the user's name.
             user = fields(request.get(_HEADER, b"")).get(2, b"")
             requests += [(kind, request[kind], user) for kind in request.keys() - _HARMLESS - {_ID, _HEADER}]
     if not requests:
@@ -117,6 +118,7 @@ class _State:
         is_full = any(alarm == pb.NOSPACE for _, alarm in self.alarms)
         if kind in (_PUT, _DELETE, _TXN):
             txn = _as_txn(kind, body)
+            # Under the alarm NOSPACE, etcd rejects a transaction with a put in either branch.
             if is_full and any(op.HasField("request_put") for op in (*txn.success, *txn.failure)):
                 return ""
             return self._key_change(txn, user)
@@ -165,6 +167,8 @@ class _State:
             yield from self._executed(op.request_txn) if op.HasField("request_txn") else [op]
 
     def _holds(self, compare: pb.Compare) -> bool:
+        """Whether the comparison holds for every key in its range. As in etcd, a missing key has zeros in all
+        fields, but a comparison of its value fails."""
         kvs = self._range(compare.key, compare.range_end)
         if not kvs and compare.target == pb.Compare.VALUE:
             return False

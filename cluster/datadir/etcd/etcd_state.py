@@ -63,6 +63,7 @@ def _read(files: Files, database: Database) -> State:
     wal = Wal(files.wal, min(applied, saved))
     kept: list[Entry] = []  # the membership changes, and all that the database may lack
     for entry in wal.entries():
+        # An entry replaces all earlier ones with the same or a higher index.
         while kept and kept[-1].position >= entry.position:
             kept.pop()
         if entry.position > applied or entry.type != NORMAL:
@@ -70,6 +71,7 @@ def _read(files: Files, database: Database) -> State:
         if may_have_v2 and entry.type == NORMAL and entry.position > saved:
             has_v2_keys = has_v2_keys or _writes_v2_key(entry.data)
     tail = [entry for entry in kept if entry.position > applied]
+    # The WAL skips entries up to a snapshot, which the database does not have.
     if len(tail) < wal.last - applied:
         missing = f"the state at index {wal.last}"
     else:
@@ -77,6 +79,7 @@ def _read(files: Files, database: Database) -> State:
     changes = [entry for entry in kept if entry.type == CONF_CHANGE]
     committed = max(applied, wal.commit)
     members = etcd_members.replay(database, changes, is_whole=wal.is_whole, applied=applied, committed=committed)
+    # The module's header explains why this state is that of `etcdutl snapshot restore`.
     is_restore = wal.term == 1 and applied == wal.last == wal.commit == wal.snapshot == len(members)
     has_wal = bool(wal.member_id and wal.term) and wal.last >= applied
     return State(wal.cluster_id, wal.member_id, members, wal.last, committed, has_wal, missing, has_v2_keys, is_restore)
@@ -87,6 +90,7 @@ def _v2_snapshot(directory: Path) -> tuple[int, bool]:
     newest = max(directory.glob(f"{'[0-9a-f]' * 16}-{'[0-9a-f]' * 16}.snap"), default=None)
     if newest is None:
         return 0, False
+    # The file is a snappb.Snapshot, whose field 2 is a raftpb.Snapshot, whose field 1 is the store as JSON.
     store = json.loads(fields(fields(newest.read_bytes())[2]).get(1, b"{}"))
     keys = (store.get("Root", {}).get("Children") or {}).get(_V2_KEYS[1:], {})
     return int(newest.name[17:33], 16), bool(keys.get("Children"))

@@ -55,6 +55,8 @@ class Wal:
     def entries(self) -> Iterator[Entry]:
         """Yield the entries in the order of writing, including those that were replaced later, and set the attributes.
         Raises Damaged, DecodeError and OSError."""
+        # The numbers are protobuf fields. Entry: 1 type, 3 index, 4 data. Hard state: 1 term, 3 commit. Snapshot: 1
+        # index. A gap before an entry, or a snapshot beyond the last entry, means that the WAL lacks some entries.
         for kind, data in self._records():
             record = fields(data)
             if kind == _ENTRY:
@@ -80,6 +82,7 @@ class Wal:
         crc = None
         for path in self._files:
             for at, frame, size in _frames(path):
+                # The fields are 1: type, 2: running CRC, 3: data.
                 record = _record(frame[:size]) if size <= len(frame) else {}
                 data = record.get(3, b"")
                 if crc is None:  # the first record continues a file that is not read

@@ -141,6 +141,7 @@ def restore_reading(
     store = Path(config.store_dir)
     scratch = Path(config.data_dir)
     history = reading.chain.snapshot.history
+    # The snapshot ID is 0 for now. `begin_restored` below writes the real one, which depends on the replayed changes.
     with space.explained(), target_dirs.restoring(config, 0, is_automatic=options.is_automatic):
         found, fingerprint = build(
             reading,
@@ -219,6 +220,7 @@ def build(
                 replay.apply(change)
                 show(replay.revision - first, reading.last_revision - first, f"revision {replay.revision}")
         between(replay)
+        # The final revision is `bump_base` plus the option, so the distance to that base is added too.
         bump = options.bump_revision + (0 if bump_base is None else bump_base - replay.revision)
         found = replay.finish(bump=bump, mark_compacted=options.mark_compacted)
         engine.flush()

@@ -131,6 +131,7 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
         digest = _checksum(file.fileno(), options)
         database = snapshot_file.database(file.fileno())
         check_members(config, database, options)
+        # The snapshot ID covers the file, and whatever else makes the restored data differ between members.
         changed = f"{options.bump_revision}" if options.bump_revision else ""
         if DELETIONS in database.buckets and not options.mark_compacted:
             changed = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
@@ -187,6 +188,7 @@ def _checksum(file: int, options: Options) -> bytes:
     expected = snapshot_file.stored_checksum(file)
     if not expected and not options.skip_hash_check:
         missing = "snapshot missing hash but --skip-hash-check=false"
+        # A database without a checksum consists of whole pages.
         if os.fstat(file).st_size % 512:
             raise Damaged(f"it is truncated, or is not a snapshot ({missing})")
         snapshot_file.database(file)  # raises Damaged if more than the hash is missing
@@ -211,6 +213,8 @@ def fill(
 ) -> restore.Found:
     """Load `database` into a new store in the directory `store`, in a format that the release `compatible_with` can
     open. Returns the store's revision and counts.
+
+    Without `with_alarms`, the snapshot's alarms are left out.
 
     With `saves_space`, RocksDB gets the options that a member uses on a nearly full disk. The default options for a
     bulk import are faster, but keep more small values in uncompressed tables.

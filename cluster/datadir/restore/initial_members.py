@@ -50,6 +50,7 @@ def stale_members(config: NodeConfig, snapshot: Database) -> str:
     configured = {_host_and_port(address) for member in config.members for address in member.addresses}
     recorded = _recorded(snapshot)
     missing = [urls for urls in recorded if configured.isdisjoint(map(_host_and_port, urls))]
+    # If all recorded members are missing, this is a copy on other machines, which may have any members.
     if 0 < len(missing) < len(recorded):
         named = ", ".join(url for urls in missing for url in urls)
         return f"initial-cluster in the settings lacks a member of the snapshot's cluster: {named}. {_REMEDY}"

@@ -43,7 +43,10 @@ class Bounds(NamedTuple):
 
 
 def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
-    """Bounds for the size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged."""
+    """Bounds for the size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged.
+
+    `compresses` says that the store's format compresses large values. Otherwise they count with their full size.
+    """
     changes = 0
     large_changes = 0
     large_bytes = 0
@@ -75,6 +78,8 @@ def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
         else:
             small_bytes += len(stored)
             compression.add(stored)
+    # At best, each small value is stored once and compressed. At worst, it is stored twice, uncompressed: in the key's
+    # history, and as its latest value. Large values are stored once, in blob files.
     least = int(small_bytes * compression.ratio())
     least_blobs, most_blobs = blobs.bounds(large_bytes) if compresses else (large_bytes, large_bytes)
     lower = StoreSize(least + changes * _ROW_BYTES_MIN, least_blobs, large_bytes)
@@ -88,6 +93,8 @@ def most_for_change(change: pb.Change) -> int:
     """The most bytes that a change of an archive adds to the store, without compression."""
     most = change.ByteSize() + _ROW_BYTES_MAX
     for event in map(pb.Event.FromString, change.events):
+        # As in `estimate`: up to four rows have the key, which the index may repeat, and a small value is stored a
+        # second time.
         most += 4 * (2 * len(event.kv.key) + _ROW_BYTES_MAX) + 3 * _ROW_BYTES_MAX
         if (size := event.kv.ByteSize()) < LARGE_BYTES:
             most += size

@@ -65,6 +65,13 @@ def restoring(
 
     On success they are durably committed as a member's data; after an exception they are removed. Raises Occupied or
     OSError.
+
+    Args:
+      snapshot_id: identifies the restored data in member.json.
+      adopts: the restore is a node's automatic import of etcd's data. member.json records that, so that the next start
+        may repeat an interrupted import (from_etcd.py).
+      is_automatic: a node is restoring its --initial-backup. The member is marked as provisional, so that it can be
+        discarded until its peers have admitted it.
     """
     data = Path(config.data_dir)
     wal = Path(config.wal_dir)
@@ -155,6 +162,7 @@ def _undo(config: NodeConfig) -> None:
     if identity is None or exists(data / MEMBER):
         return
     wal = data / (identity.restored_wal_dir or "wal")
+    # A WAL that is locked or has entries is another member's by now, because a restore writes no entries.
     if is_dir(wal) and not segments.locked(wal) and all(record.type != "entry" for record in journal.dump(wal)):
         names = segments.listing(wal)
         for name in (*map(segments.segment_name, names.segments), *map(segments.spare_name, names.spares)):

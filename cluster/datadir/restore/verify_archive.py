@@ -110,6 +110,7 @@ def _verify(archive: Archive, catalogue: Catalogue, directory: str | None) -> Re
         following: Point | None = None
         newer_good = False
         for chain in reversed(chains):
+            # Replay only up to the next newer snapshot that has proved usable.
             last = chain.end if following is None else min(chain.end, following)
             known = len(report.faults)
             good = _restore(archive, chain, last, directory, report)
@@ -157,6 +158,7 @@ def _restore(archive: Archive, chain: Chain, last: Point, directory: str | None,
     except DamagedPiece as damage:
         report.fault(str(damage))
         recorded = []
+    # Take at most HASHES_MAX evenly spaced hashes, counting back from the last.
     pending = recorded[:: -(len(recorded) // HASHES_MAX + 1)]  # newest first
 
     def compare(replay: Replay) -> None:
