@@ -126,10 +126,10 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
     peers = ("listen-peer-urls", "initial-advertise-peer-urls")
     # The address counts as changed if kvorum_address is none of the member's hosts, or if the peer settings change to
     # other URLs than the cluster's member list has.
-    is_moved = any(settings.listed(wanted, name) != settings.listed(machine.installed, name) for name in peers)
-    known = {*map(settings.host_of, (*machine.peer_urls, *settings.listed(wanted, peers[0]))), ""}
-    is_elsewhere = machine.member is not None and set(machine.member.peer_urls) != set(machine.peer_urls)
-    if host.address not in known or (is_moved and is_elsewhere):
+    changes_peer_urls = any(settings.listed(wanted, name) != settings.listed(machine.installed, name) for name in peers)
+    member_hosts = {*map(settings.host_of, (*machine.peer_urls, *settings.listed(wanted, peers[0]))), ""}
+    differs_from_member_list = machine.member is not None and set(machine.member.peer_urls) != set(machine.peer_urls)
+    if host.address not in member_hosts or (changes_peer_urls and differs_from_member_list):
         yield f"{alias} is a member at {machine.peer_urls[0]}: its address cannot change; replace the member instead"
     if settings.text_of(wanted.get("force-new-cluster")).lower() in ("true", "1"):
         yield f"{alias}: remove force-new-cluster from {CONFIG}; at its next start it would drop the other members"

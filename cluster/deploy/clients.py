@@ -93,18 +93,18 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
     keyring = site.keyring
     # ca.pem gets the configured CAs for clients (`tls.wanted`), and the CA behind each server certificate: those that
     # the members serve now, and the operator's own, which they may have yet to install.
-    supplied = [host.supplied[CLIENTS_CA].certificate for host in site.inventory.hosts if tls.supplied]
+    operator_chains = [host.supplied[CLIENTS_CA].certificate for host in site.inventory.hosts if tls.supplied]
     # The peers' CAs are searched too, because a member can use one certificate for both ports.
-    known = tls.wanted + "".join((*tls.bundles, *Domain(site, PEER_CA).bundles, Domain(site, PEER_CA).supplied))
-    chains = [chain for chain in (*tls.served, *supplied) if parsed(chain)]
+    known_cas = tls.wanted + "".join((*tls.bundles, *Domain(site, PEER_CA).bundles, Domain(site, PEER_CA).supplied))
+    server_chains = [chain for chain in (*tls.served, *operator_chains) if parsed(chain)]
     # If no known CA has signed a chain, the client is told to trust the chain's own last certificate.
-    servers = [anchor(chain, known) or parsed(chain)[-1] for chain in chains]
-    present = parsed(keyring.get(f"clients/{name}/ca.pem"))
+    server_cas = [anchor(chain, known_cas) or parsed(chain)[-1] for chain in server_chains]
+    present_cas = parsed(keyring.get(f"clients/{name}/ca.pem"))
     if not site.is_complete:  # keep the CAs that unreachable members may use
-        servers += parsed(keyring.get(f"clients/{name}/ca.pem") or keyring.get("clients/root/ca.pem"))
-    trusted = (*parsed(tls.wanted), *servers)
-    if set(trusted) != set(present):
-        yield "ca.pem", joined(trusted)
+        server_cas += parsed(keyring.get(f"clients/{name}/ca.pem") or keyring.get("clients/root/ca.pem"))
+    wanted_cas = (*parsed(tls.wanted), *server_cas)
+    if set(wanted_cas) != set(present_cas):
+        yield "ca.pem", joined(wanted_cas)
 
     # The client's own certificate is needed only if a member has CAs to check it against.
     chain = keyring.get(f"clients/{name}/client.pem")

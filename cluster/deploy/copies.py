@@ -77,33 +77,33 @@ def _check_identity(site: Site) -> None:
     own = site.keyring.record
     directory = site.keyring.directory
     # Only hosts that belong to the cluster or serve are compared. If no member serves, all hosts are.
-    usable = [
+    compared = [
         machine
         for machine in site.machines
         if not machine.is_lost and (machine.member or machine.serves or site.view is None)
     ]
     clusters = {
         machine.alias: machine.facts.data.cluster
-        for machine in usable
+        for machine in compared
         if machine.facts.data and machine.facts.data.cluster
     }
-    for machine in usable:  # a restore can have changed the cluster's ID
+    for machine in compared:  # a restore can have changed the cluster's ID
         if machine.is_former and own.id and machine.facts.files.get(MARK, "").strip() == own.id:
             clusters.pop(machine.alias, None)
     if len(set(clusters.values())) > 1:
         have = ", ".join(f"{alias} has {cluster}" for alias, cluster in clusters.items())
         raise Refusal(f"the hosts have the data of different clusters ({have}): an inventory describes one")
     # The IDs of the secrets directories that have marked these hosts as theirs.
-    managers = {one.facts.files.get(MARK, "").strip() for one in site.machines if one.alias in clusters} - {""}
-    if managers and not own.id and not site.inventory.take_over:
+    directory_ids = {one.facts.files.get(MARK, "").strip() for one in site.machines if one.alias in clusters} - {""}
+    if directory_ids and not own.id and not site.inventory.take_over:
         raise Refusal(
             f"this cluster was deployed with a secrets directory, but {directory} is missing or incomplete. Get it "
             "from whoever has it, or set kvorum_secrets to its place. If it is lost for good, run with TAKE_OVER=yes "
             "(docs/install/deploy.md)"
         )
-    if own.id and clusters and own.cluster not in clusters.values() and own.id not in managers:
+    if own.id and clusters and own.cluster not in clusters.values() and own.id not in directory_ids:
         raise Refusal(f"{directory} belongs to another cluster than {', '.join(clusters)}: set kvorum_secrets")
-    if managers and own.id not in managers and not site.inventory.take_over:
+    if directory_ids and own.id not in directory_ids and not site.inventory.take_over:
         if not _has_the_keys_in_use(site):
             raise Refusal(
                 f"another secrets directory than {directory} manages this cluster: get it from whoever has it, or set "

@@ -79,29 +79,29 @@ def with_final_state(site: Site, move: Recovery) -> Recovery:
 def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring) -> None:
     """Raise Refusal if the move from etcd cannot be undone, and Unconfirmed if the operator must first agree to lose
     the writes that kvorum has accepted since."""
-    having = [host.alias for host in inventory.hosts if facts[host.alias].data]
+    data_hosts = [host.alias for host in inventory.hosts if facts[host.alias].data]
     if not any(etcd.is_retired for etcd in members(facts).values()):
         raise Refusal(f"the playbook has not stopped {inventory.from_unit} on any host, so there is nothing to undo")
-    if having and keyring.recovery.request != inventory.recovery:
+    if data_hosts and keyring.recovery.request != inventory.recovery:
         raise Refusal(f"the data of this cluster does not come from {inventory.recovery}, so UNDO is refused")
     for alias, observed in facts.items():
         if observed.unreachable and alias not in inventory.monitoring:
             raise Refusal(f"UNDO needs all hosts, but {alias} is unreachable: {observed.unreachable}")
     # kvorum's data is set aside only if etcd can regain its quorum.
-    if having and keyring.recovery.source:
+    if data_hosts and keyring.recovery.source:
         intact = sum(etcd.is_final or etcd.running for etcd in members(facts).values())
         count = len(keyring.recovery.source.etcd_members)
         if 2 * intact <= count:
             raise Refusal(f"UNDO is refused: only {intact} of etcd's {count} members have the data that the move left")
-    if having:
+    if data_hosts:
         _check_hosts_of_undo(facts)
-    if having and not (run.consent or run.is_rehearsal):
+    if data_hosts and not (run.consent or run.is_rehearsal):
         reached = max(
             (str(observed.view.revision) for observed in facts.values() if observed.view), key=int, default="unknown"
         )
         raise Unconfirmed(
             f"etcd, at revision {keyring.recovery.revision}, replaces kvorum, whose revision is {reached}. etcd lacks "
-            f"all that was written since the move. kvorum's data on {', '.join(having)} is renamed, not deleted"
+            f"all that was written since the move. kvorum's data on {', '.join(data_hosts)} is renamed, not deleted"
         )
 
 

@@ -57,8 +57,12 @@ def check(site: Site) -> None:
                 raise Refusal(f"{machine.alias}: {machine.facts.data.path} has data, but not a member's: move it away")
         return
     # A member that matches no host may be on an unreachable host that matches no member.
-    unknown = " or ".join(host.alias for host in site.unreachable if host.alias not in site.absent)
-    hint = f". If it is on {unknown}, which is unreachable, give that host its kvorum_name" if unknown else ""
+    unmatched_hosts = " or ".join(host.alias for host in site.unreachable if host.alias not in site.absent)
+    hint = (
+        f". If it is on {unmatched_hosts}, which is unreachable, give that host its kvorum_name"
+        if unmatched_hosts
+        else ""
+    )
     problems = [
         f"the member {_label(member)} ({member.peer_urls[0]}) is not in the inventory. Add its host, or remove the "
         f"member with REMOVE={_label(member)}{hint}"

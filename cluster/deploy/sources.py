@@ -96,7 +96,7 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
             database = snapshot_file.verified(file.fileno())
             if b"key" not in database.buckets:
                 raise Damaged("it has no keys")
-            newest = [leaf[-1][0] for leaf in database.leaves(b"key") if leaf][-1:]
+            revision_keys = [leaf[-1][0] for leaf in database.leaves(b"key") if leaf][-1:]
             meta = dict(database.entries(b"meta"))
             keys = past.keys_in(database) if counts_keys else None
             meter = _Meter()
@@ -106,8 +106,8 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
         except (Damaged, ValueError) as damage:
             raise Refusal(f"{backup} is not an intact snapshot of kvorum or etcd: {damage}") from damage
         # The revision is that of the last stored change, or of a compaction if that has removed the last changes.
-        newest += [meta.get(name, b"") for name in (b"scheduledCompactRev", b"finishedCompactRev")]
-        revision = max(1, *(int.from_bytes(key[:8], "big") for key in newest))
+        revision_keys += [meta.get(name, b"") for name in (b"scheduledCompactRev", b"finishedCompactRev")]
+        revision = max(1, *(int.from_bytes(key[:8], "big") for key in revision_keys))
         has_checksum = bool(snapshot_file.stored_checksum(file.fileno()))
         file.seek(0)
         checksum = hashlib.file_digest(file, "sha256").hexdigest()

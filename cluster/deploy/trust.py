@@ -227,16 +227,16 @@ class Domain:
         depends on them (rules 1 and 3 in the module's header)."""
         wanted = parsed(self.wanted)
         # With the operator's own bundle, every CA that is not in it is a candidate for removal.
-        old = parsed(current if self.supplied else "".join(authority.pem for authority in self.retired))
+        removable = parsed(current if self.supplied else "".join(authority.pem for authority in self.retired))
         # With the operator's own bundle for clients, no certificate in use delays the removal of a CA.
-        needed = self.in_use if self.ca == PEER_CA or not self.supplied else []
-        is_unused = self._sees_all and not any(
-            anchor(chain, joined(old)) and not anchor(chain, self.wanted) for chain in needed
+        chains_to_keep_trusted = self.in_use if self.ca == PEER_CA or not self.supplied else []
+        may_remove = self._sees_all and not any(
+            anchor(chain, joined(removable)) and not anchor(chain, self.wanted) for chain in chains_to_keep_trusted
         )
         kept = joined(
             certificate
             for certificate in parsed(current)
-            if certificate in wanted or certificate not in old or not is_unused
+            if certificate in wanted or certificate not in removable or not may_remove
         )
         if self.supplied:
             return joined((*parsed(kept), *wanted))

@@ -139,6 +139,6 @@ def is_newer_than_release(data_dir: str, files: Files, data: Data) -> bool:
         return exists(member) and data.restored_at > member.stat().st_mtime_ns  # a migration renames it
     # That record has the imported database's time, as its text and as its own modification time. If the two differ, the
     # directory was copied without its times, which then prove nothing.
-    known = receipt.stat().st_mtime_ns
+    receipt_time = receipt.stat().st_mtime_ns
     written = receipt.read_bytes().strip()
-    return written.isdigit() and _is_same_time(int(written), known) and data.restored_at != known
+    return written.isdigit() and _is_same_time(int(written), receipt_time) and data.restored_at != receipt_time

@@ -59,8 +59,8 @@ def _read(files: Files, database: Database) -> State:
     meta = dict(database.entries(b"meta"))
     applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
     may_have_v2 = b"storageVersion" not in meta  # etcd 3.6 does not start with keys in the v2 store
-    saved, has_v2_keys = _v2_snapshot(files.database.parent) if may_have_v2 else (applied, False)
-    wal = Wal(files.wal, min(applied, saved))
+    v2_index, has_v2_keys = _v2_snapshot(files.database.parent) if may_have_v2 else (applied, False)
+    wal = Wal(files.wal, min(applied, v2_index))
     kept: list[Entry] = []  # the membership changes, and all that the database may lack
     for entry in wal.entries():
         # An entry replaces all earlier ones with the same or a higher index.
@@ -68,7 +68,7 @@ def _read(files: Files, database: Database) -> State:
             kept.pop()
         if entry.position > applied or entry.type != NORMAL:
             kept.append(entry)
-        if may_have_v2 and entry.type == NORMAL and entry.position > saved:
+        if may_have_v2 and entry.type == NORMAL and entry.position > v2_index:
             has_v2_keys = has_v2_keys or _writes_v2_key(entry.data)
     tail = [entry for entry in kept if entry.position > applied]
     # The WAL skips entries up to a snapshot, which the database does not have.

@@ -132,10 +132,10 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
         database = snapshot_file.database(file.fileno())
         check_members(config, database, options)
         # The snapshot ID covers the file, and whatever else makes the restored data differ between members.
-        changed = f"{options.bump_revision}" if options.bump_revision else ""
+        variant = f"{options.bump_revision}" if options.bump_revision else ""
         if DELETIONS in database.buckets and not options.mark_compacted:
-            changed = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
-        checksum = hashlib.sha256(digest + changed.encode() + lease_salt(config, options)).digest()
+            variant = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
+        checksum = hashlib.sha256(digest + variant.encode() + lease_salt(config, options)).digest()
         snapshot_id = int.from_bytes(checksum[:8], "big")
         space = Space(config, is_manual=not options.is_automatic)
         space.expect(database)

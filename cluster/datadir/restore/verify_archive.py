@@ -112,10 +112,10 @@ def _verify(archive: Archive, catalogue: Catalogue, directory: str | None) -> Re
         for chain in reversed(chains):
             # Replay only up to the next newer snapshot that has proved usable.
             last = chain.end if following is None else min(chain.end, following)
-            known = len(report.faults)
+            faults_before = len(report.faults)
             good = _restore(archive, chain, last, directory, report)
-            if report.faults[known:] and archive.has_expired(chain.snapshot):
-                del report.faults[known:]
+            if report.faults[faults_before:] and archive.has_expired(chain.snapshot):
+                del report.faults[faults_before:]
                 continue
             report.snapshots += 1
             if good is not None:
