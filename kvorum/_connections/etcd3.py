@@ -43,7 +43,7 @@ def endpoints_of(
     """
     if host is not None or port is not None:
         texts = [_host_and_port(endpoints, host, port)]
-    elif endpoints is DEFAULT_ENDPOINT:
+    elif endpoints is DEFAULT_ENDPOINT:  # native only: an endpoint that the user has not named must not lead to an etcd
         texts = [f"tcp://{DEFAULT_ENDPOINT}"]
     elif isinstance(endpoints, str) and not isinstance(endpoints, Chosen):
         texts = endpoints.split(",")
@@ -62,7 +62,7 @@ def port_hint(endpoints: str | Iterable[str], port: int | str | None, rule: Prot
     if not isinstance(endpoints, str) or port is not None or rule.requires_tls or rule.has_curve:
         return ""
     host = endpoints.strip()
-    if "," in host or "/" in host or ":" in host.rpartition("]")[2]:
+    if "," in host or "/" in host or ":" in host.rpartition("]")[2]:  # a list, a URL, or a host with a port
         return ""
     return f'{DEFAULT_PORT} is the native port of kvorum; for an etcd, use "{host}:{ETCD_PORT}"'
 

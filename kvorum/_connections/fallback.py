@@ -118,6 +118,7 @@ class FallbackTransport(CallTransport):
         if isinstance(result, NotFound):
             attempt.is_outage = isinstance(result, ProxyOutage)
             return is_dialing and isinstance(result, NoNativePort)
+        # The endpoint is a client port that names a native port. gRPC is needed only if that port must not be used.
         return is_dialing and not attempt.endpoint.may_look_up
 
     def _open(self, connection: Connection, address: str, now: float) -> None:
@@ -132,7 +133,9 @@ class FallbackTransport(CallTransport):
             if address.is_native is False:
                 address = connection.found = address.url
             elif address.is_native is None:
+                # The gRPC URL can have another port, as for the default endpoint with TLS settings.
                 elsewhere = address.partition("://")[2] != address.url.partition("://")[2]
+                # Test a silent port after half of the dial's time at the latest, so that time is left for gRPC.
                 silent_at = min(now + SILENCE_SECONDS, (now + connection.give_up_at) / 2)
                 self._attempt = _Attempt(connection, address, now, silent_at, may_turn=elsewhere)
         elif isinstance(connection.endpoint, NativeFirst) and not connection.endpoint.may_look_up:
@@ -174,7 +177,7 @@ class FallbackTransport(CallTransport):
             self._turn(attempt, now, reason)
             return
         if attempt is not None:
-            self._channel.endpoints.note(attempt.endpoint, "")
+            self._channel.endpoints.note(attempt.endpoint, "")  # clears the note of an earlier switch to gRPC
         address = connection.found or connection.endpoint
         if isinstance(address, ClientUrl) and address.options.is_library:
             reason = with_argument_names(reason)
@@ -198,6 +201,7 @@ class FallbackTransport(CallTransport):
                 socket.abandon(reason)
                 return
         elif isinstance(endpoint, ClientUrl) and (wanted := endpoint.options.member_id):
+            # A failed Hello (None) or an unknown member ID (0) is no miss, and goes to the channel.
             self._misses = self._misses + 1 if _member_id(connection, batch) not in (None, 0, wanted) else 0
             if self._misses % BALANCER_DIALS_MAX:
                 self._redials[connection] = endpoint, None

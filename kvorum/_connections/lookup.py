@@ -75,14 +75,15 @@ def look_up_any(resolver: Resolver, endpoint: str) -> tuple[str, Identity]:
     def ask(address: str) -> tuple[str, Identity] | NotFound:
         try:
             return look_up(endpoint, address)
-        except (NoHttp, NoNativePort) as response:
+        except (NoHttp, NoNativePort) as response:  # the server is up, so this result ends the race too
             return response
 
     address, result = race(resolver.rotation(authority), addresses, ask)
     if isinstance(result, NotFound):
         raise result
     native = result[0]
-    resolver.rotation(native).preferred = at_address(native, address)  # it may have the shared name too
+    # The native address may have a host name of several members too. Its dial must start at the one that has responded.
+    resolver.rotation(native).preferred = at_address(native, address)
     return result
 
 
@@ -101,6 +102,10 @@ def look_up(endpoint: str, ip_address: str = "") -> tuple[str, Identity]:
 
 
 def _ask_over_http(endpoint: str, ip_address: str) -> tuple[str, Identity]:
+    """Send Hello as JSON over HTTP/1.1, and return the native address and the identity of the node that responds.
+
+    Raises NotFound. If the server does not speak HTTP/1.1, a second connection finds out what it speaks.
+    """
     import http.client  # imported lazily: few programs need it
 
     authority = endpoint.partition("://")[2]
@@ -123,6 +128,7 @@ def _ask_over_http(endpoint: str, ip_address: str) -> tuple[str, Identity]:
     try:
         hello = json.loads(body)
         header = hello["header"]
+        # The responding member's own native address. usable() drops one that this machine cannot reach.
         named = next(member["native"] for member in hello["members"] if member["member_id"] == header["member_id"])
         (address,) = usable([of_same_host(named, endpoint)], endpoint)
         if address.startswith("tcp://"):
@@ -242,6 +248,7 @@ class CallTransport(Transport[Connection]):
             self._channel.received(connection, batch, now)
             return
         address = connection.found or connection.endpoint
+        # Without keys from the user, a native port may need the key of a node on this machine.
         if self._keys.given is None and not isinstance(address, ClientUrl):
             failed = HEADER.unpack_from(batch)[3]
             if failed and self._accept_referral(connection, address, batch[HEADER.size :]):
@@ -251,7 +258,7 @@ class CallTransport(Transport[Connection]):
                 socket.abandon("does not have the node's key: another program may be listening on its port")
                 return
             if not failed:
-                self._keys.found = socket.curve
+                self._keys.found = socket.curve  # for the client's other connections
         if connection is not self._looked_up_again and _contradicts_lookup(connection, batch):
             self._contradicted = connection
             socket.abandon("is another node than the lookup has named")

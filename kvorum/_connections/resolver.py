@@ -37,7 +37,7 @@ class Lookup(Generic[T]):
         threading.Thread(target=self._run, args=(find, address, theirs), name="kvorum-lookup", daemon=True).start()
 
     def _run(self, find: Callable[[str], T], address: str, theirs: socket.socket) -> None:
-        with theirs:
+        with theirs:  # closing this end makes `done` readable
             try:
                 self.result = find(address)
             except NotFound as failure:
@@ -59,7 +59,7 @@ def addresses_of(host: str, port: int) -> list[str]:
     """The IP addresses of a host, in the system's order. Blocking. Raises OSError or ValueError."""
     addresses = []
     for *_, where in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
-        scope = where[3] if len(where) == 4 else 0
+        scope = where[3] if len(where) == 4 else 0  # the interface of a link-local IPv6 address
         addresses.append(f"{where[0]}%{scope}" if scope else str(where[0]))
     return list(dict.fromkeys(addresses))
 
@@ -157,7 +157,7 @@ def race(rotation: Rotation, found: list[str], ask: Callable[[str], T]) -> tuple
                 return outcome
             failures.append(outcome)
             if len(failures) == len(found):
-                raise min(failures, key=is_closed_port)
+                raise min(failures, key=is_closed_port)  # "connection refused" only if there is no other failure
 
 
 def is_closed_port(failure: BaseException) -> bool:

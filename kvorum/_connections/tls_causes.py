@@ -62,6 +62,7 @@ def explain(error: ssl.SSLCertVerificationError, ca_file: str, context: ssl.SSLC
 def _field(certificate: bytes, position: int) -> bytes:
     """A field of the signed part of a certificate. Empty if the encoding is not DER."""
     try:
+        # The signed part is the first element of the outer sequence. It begins with the version, which is optional.
         signed = _split(_split(certificate)[0])[0]
         for _ in range(position + (signed[0] == _VERSION_TAG)):
             signed = _split(signed)[1]
@@ -74,7 +75,7 @@ def _split(der: bytes) -> tuple[bytes, bytes]:
     """The content of the first DER element, and the bytes that follow it."""
     start = 2
     size = der[1]
-    if size & 0x80:
+    if size & 0x80:  # the long form: the low bits say how many bytes of length follow
         start += size & 0x7F
         size = int.from_bytes(der[2:start], "big")
     return der[start : start + size], der[start + size :]

@@ -52,7 +52,7 @@ def from_files(
         raise ValueError(f"--cacert, --cert and --key: {error}") from None
     context = _trusting(ca_file, "--cacert")
     if cert_file:
-        _trusting(cert_file, "--cert")
+        _trusting(cert_file, "--cert")  # only a check, so that a damaged certificate is not blamed on the key
         _identify(context, cert_file, key_file or cert_file, passphrase)
     elif key_file:
         raise ValueError("--key needs --cert")

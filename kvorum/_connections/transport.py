@@ -213,7 +213,7 @@ class Transport(Generic[C]):
     def wait(self, now: float) -> float:
         """Seconds until pump() is due if no file descriptor becomes readable. May be infinite."""
         wait = max(0.0, self._channel.wake_at - now)
-        return min(wait, 0.01) if self._blocked else wait
+        return min(wait, 0.01) if self._blocked else wait  # a batch that the socket has refused is soon tried again
 
     def close(self) -> None:
         for socket in self._sockets.values():
@@ -262,6 +262,7 @@ class Transport(Generic[C]):
                     self._received(connection, socket, batch, now)
         if socket.reason:
             dial = self._resolved.get(connection)
+            # The host name's next address is tried only if no server has responded at this one.
             if dial is not None and dial.untried and not (socket.up or socket.foreign or socket.is_key_refused):
                 self._close_socket(self._sockets.pop(connection))
                 self._dial_next(connection, dial, now)
@@ -283,7 +284,7 @@ class Transport(Generic[C]):
             self._forget(connection)
         while channel.opening:
             connection = channel.opening.pop()
-            if connection is channel.current:
+            if connection is channel.current:  # the channel may have given it up already
                 self._open(connection, connection.endpoint, now)
 
     def _open(self, connection: C, address: str, now: float) -> None:
@@ -300,6 +301,7 @@ class Transport(Generic[C]):
             self._connect(connection, address, curve, now)
 
     def _collect_addresses(self, now: float) -> None:
+        """For each host name that has been resolved, dial its first address, or report the failure to the channel."""
         for connection, dial in tuple(self._resolving.items()):
             if dial.lookup.result is None:
                 continue

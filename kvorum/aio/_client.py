@@ -408,6 +408,7 @@ class Client(BrowseMethods):
         *,
         is_shared: bool,
     ) -> None:
+        """Download the snapshot into `file`. After an exception, ask the node to discard the unfinished snapshot."""
         try:
             async with aclosing(self._download(reader, is_shared)) as chunks:
                 async for chunk in chunks:
@@ -448,6 +449,8 @@ class Client(BrowseMethods):
                 for chunk in ahead.received(response, since, loop.time()):
                     yield chunk
         finally:
+            # Nobody waits for the remaining calls. They were submitted without a deadline, and get
+            # one so that they end.
             for call, _ in calls:
                 call.deadline = loop.time() + self.timeout
                 self._calls.pop(call, None)

@@ -61,7 +61,7 @@ class ChannelDriver(Generic[C]):
         """The running loop. Raises RuntimeError if the client was first used in another one."""
         running = asyncio.get_running_loop()
         if self._loop is None:
-            if self._pid != os.getpid():
+            if self._pid != os.getpid():  # created before a fork, and first used in the child
                 self._pid = os.getpid()
                 self._channel.reseed(os.urandom(16))
             self._loop = running
@@ -96,6 +96,10 @@ class ChannelDriver(Generic[C]):
         self._fds.discard(fd)
 
     def _turn(self, readable: int | None = None, timer_due: bool = False) -> None:
+        """Pump once, hand over what has arrived, and set the timer for the next pump.
+
+        `readable` is the file descriptor that has caused this call, if any. `timer_due` is true if the timer has.
+        """
         try:
             self._scheduled = False
             if timer_due:
@@ -109,6 +113,7 @@ class ChannelDriver(Generic[C]):
             self._transport.pump(now)
             self._deliver()
             at = now + self._transport.wait(now)
+            # An earlier timer is kept: it only causes a spare pump, which sets the next timer.
             if at != float("inf") and (self._timer is None or at < self._timer.when()):
                 if self._timer is not None:
                     self._timer.cancel()

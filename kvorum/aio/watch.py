@@ -64,7 +64,7 @@ class Watcher:
         created: asyncio.Future[None] = loop.create_future()
 
         def receive_first(first: Delivery) -> None:
-            if first.what is None:
+            if first.what is None:  # a node has created the watch
                 self._receivers[watch] = receive
             if created.done():
                 return
@@ -92,7 +92,7 @@ class Watcher:
         receive = self._receivers.pop(watch, None)
         if receive is not None:
             receive(Delivery(watch, None, 0))  # ends an add() that waits
-            self._receivers.pop(watch, None)
+            self._receivers.pop(watch, None)  # a waiting add() has just registered the reader's function
         self._channel.cancel(watch, self._driver.loop().time())
         self._driver.schedule()
 
@@ -219,7 +219,7 @@ class Responses(AsyncIterator[WatchResponse]):
             self._started = False  # the next start() or iteration tries again, and does not wait for ever
             self._changed.set()
             raise
-        if self._cancelled:
+        if self._cancelled:  # cancel() was called during the wait
             self._watcher.cancel(self._watch)
 
     def cancel(self) -> None:
@@ -242,7 +242,7 @@ class Responses(AsyncIterator[WatchResponse]):
         while not self._arrived and not self._cancelled and self._end is None:
             self._changed.clear()
             await self._changed.wait()
-            await self.start()
+            await self.start()  # another task's start() may have failed meanwhile
         if self._cancelled or self._end is CLOSED:
             raise StopAsyncIteration
         if not self._arrived:

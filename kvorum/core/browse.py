@@ -105,6 +105,7 @@ def history_pages(key: Key, revision: int, limit: int, timeout: float | None) ->
         )
         more = bool(page.next_revision) or len(events) < len(page.events)
         yield History(list(map(version_of, events, times)), more, page.compact_revision)
+        # `request.limit` is the number of versions that are still wanted, or 0 for all.
         if not more or len(events) == request.limit:
             return
         request.revision = page.next_revision
@@ -152,6 +153,7 @@ def _level(
     A prefix without the trailing separator, such as "a", first selects the key "a" and the folder "a/". If neither
     exists, or the user may not read them, it selects all names that begin with "a".
     """
+    # `folder` requests the first selection. Clearing it below starts again with the second.
     request.folder = bool(request.prefix) and not request.prefix.endswith(request.separator)
     found = False
     while True:
@@ -208,6 +210,7 @@ class _Ranking:
         self.count += 1
         if self._on_complete is not None:
             self._on_complete(last)
+        # A full heap drops its smallest entry. Of two with the same size, the earlier one ranks higher.
         push = heapq.heappush if len(self._heap) < self._limit else heapq.heappushpop
         push(self._heap, (last.total_bytes, -self.count, last))
 
@@ -251,7 +254,7 @@ class UsageTotals:
             live = live + child.live_bytes
             history = history + child.history_bytes
         self._total = Usage(name, keys, live, history)
-        self._expected = page.expected_keys or self._expected
+        self._expected = page.expected_keys or self._expected  # only the first page has this estimate
         if self._progress is not None:
             self._progress(keys, max(keys, self._expected) if self._expected else 0)
 

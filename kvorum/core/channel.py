@@ -183,7 +183,10 @@ class Channel:
         login: Login | None,
         exactly_once: bool,
     ) -> Channel:
-        """Create a channel from endpoint strings. Raises ValueError if one is malformed."""
+        """Create a channel from endpoint strings. Raises ValueError if one is malformed.
+
+        With `spread`, endpoints are chosen at random, and otherwise in their order. The other options are the class's.
+        """
         listed = Endpoints(parse(endpoints), rng, spread=spread)
         return cls(listed, rng, discover=discover, dial_seconds=dial_seconds, login=login, exactly_once=exactly_once)
 
@@ -219,6 +222,7 @@ class Channel:
         call.submitted_at = now
         self._now = now
         stream = call.stream
+        # Three cases: the call has to be sent, its stream's next part or end is here already, or it waits for a part.
         if stream is None or not (stream.id or stream.parts or stream.over):
             if not (self._remainders and self._continues_snapshot(call)):
                 self.outbox.append(call)
@@ -232,6 +236,7 @@ class Channel:
             connection = remainder.connection if remainder else self.current
             assert connection is not None
             connection.pending[stream.id] = call
+        # Make tick() due in time for the call's deadline, and for a dial or a login that the call needs.
         if call.deadline < self._sweep_at:
             self._sweep_at = call.deadline
             if call.deadline < self.wake_at:
@@ -301,7 +306,7 @@ class Channel:
         for connection in self._connections():
             self._drop(connection, now, reason)
         for call in [*self.outbox, *(call for _, call in self._backlog.retries)]:
-            if call.in_doubt:
+            if call.in_doubt:  # it may have been applied, so Unreachable would be the wrong error
                 self._finish(call, errors.ConnectionLost())
         self._backlog.fail_all(errors.Unreachable(reason))
 
@@ -339,6 +344,7 @@ class Channel:
         return bool(self.outbox) or self.discovery.wants_login
 
     def _set_wake(self) -> None:
+        """Set `wake_at` to the earliest time at which tick() has something to do."""
         wake = min(self._sweep_at, self._backlog.retry_at, self.discovery.refresh_at)
         if self.current is None:
             if self.outbox:
@@ -357,13 +363,13 @@ class Channel:
         If one has, the next batch requests the node's Status, which shows whether the node has a leader.
         """
         oldest = next(filter(movable, connection.pending.values()), None)
-        waiting = (oldest, *self._backlog.held[:1])
+        waiting = (oldest, *self._backlog.held[:1])  # a write that waits for a session needs a leader too
         waiting_since = min((call.submitted_at for call in waiting if call), default=NEVER)
         if waiting_since + PROBE_SECONDS > now:
             connection.probe_at = waiting_since + PROBE_SECONDS
         else:
             connection.probe_at = now + PROBE_SECONDS
-            connection.probe_due = not connection.probe_id
+            connection.probe_due = not connection.probe_id  # only one Status request is in flight at a time
 
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
@@ -385,6 +391,7 @@ class Channel:
 
         This looks at every call, but runs only when a deadline has passed.
         """
+        # A write that expires while it waits for a session shows that the node has not responded to SessionOpen.
         expired_held = any(call.deadline <= now for call in self._backlog.held)
         earliest = self._backlog.expire(now, self._unreachable)
         if expired_held and self.current is not None and now - self.current.open_sent_at >= SUSPECT_SECONDS:
@@ -462,6 +469,7 @@ class Channel:
         if connection is None:
             return b""
         batch = self._sender.next_batch(connection, self._now)
+        # Start to check for slow calls (_probe), but only if a new connection could lead to another node.
         unprobed = batch and connection.probe_at == NEVER and connection.phase is Phase.READY
         if unprobed and (len(self.endpoints) > 1 or not connection.direct):
             connection.probe_at = self._now + PROBE_SECONDS
@@ -495,6 +503,7 @@ class Channel:
                 end = offset + length
                 if end > size:
                     raise struct.error
+                # A recorded error is the reply to a write in a session. Any other kind belongs to a streamed range.
                 if kind != _REPLY and not (kind == _RECORDED_ERROR and status):
                     self._stream_record(connection, (method, kind, status, id), batch[offset:end], now)
                     offset = end
@@ -502,10 +511,10 @@ class Channel:
                 call = pending.pop(id, None)
                 if call is not None:
                     if call.method != method or call.stream is not None:
-                        pending[id] = call
+                        pending[id] = call  # so that lost() resends or fails it with the other pending calls
                         raise struct.error
                     connection.timeouts = 0
-                    if call.finished:
+                    if call.finished:  # cancelled while it was in flight
                         pass
                     elif status == 0:
                         if is_recovering and (not call.idempotent or movable(call)):  # it needs a leader
@@ -564,7 +573,7 @@ class Channel:
             self._suspect(connection, now, payload.decode("utf-8", "replace") or "is stopping", move=False)
         elif id == connection.hello_id and connection.phase is Phase.HELLO_SENT:
             self._hello_answered(connection, status, payload, now)
-        elif id == connection.hello_id and not status:
+        elif id == connection.hello_id and not status:  # a repeated Hello, for the list of members
             self._learn(connection, pb.HelloResponse.FromString(payload), now)
         elif self.login is not None and self.login.state is State.SENT and id == self.login.id:
             self._login_answered(connection, status, payload, now)
@@ -602,7 +611,7 @@ class Channel:
         """Resend a call that the server has not seen, after a backoff if the connection is still the current one."""
         if connection is self.current:
             error = errors.Unavailable(text.decode("utf-8", "replace"))
-            if call.attempts:
+            if call.attempts:  # not the call's first failure, so try another node
                 self._suspect(connection, now, error.text, move=False)
             self._backlog.retry(call, error, now)
         else:
@@ -631,7 +640,9 @@ class Channel:
         connection.direct = is_direct(connection.found or connection.endpoint, hello)
         self.cluster = hello.header.cluster_id or self.cluster
         connection.member_id = hello.header.member_id
+        # A server without Hello leaves these fields empty, because the gRPC bridge has made up its response.
         connection.may_be_etcd = not (hello.name or hello.version or hello.sessions)
+        # A request must fit into a batch with its header and, with sessions, a session record and SessionOpen.
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
         own_addresses = (member.native for member in hello.members if member.member_id == connection.member_id)
@@ -713,6 +724,10 @@ class Channel:
     def _call_failed(
         self, connection: Connection, call: Call, error: KvorumError, now: float, recorded: bool = False
     ) -> None:
+        """Retry or finish a call that has got an error, and leave the node if the error shows that it cannot serve.
+
+        `recorded` means that the session has stored the error as the result of this write.
+        """
         if self._leave_learner(connection, error, now):
             self._backlog.retry(call, error, now)
         else:
@@ -794,6 +809,7 @@ class Channel:
             self.login.lost()
 
     def _close_if_done(self, connection: Connection) -> None:
+        """Close a draining connection once it has no pending call, stream or snapshot left."""
         if connection.phase is not Phase.DRAINING or connection.pending:
             return
         remainder = self._remainders.get(connection)
@@ -811,10 +827,11 @@ class Channel:
                 remainder.parts.interrupt(connection, reason)
         else:
             assert connection is self.current
-            if connection.phase is Phase.READY:
+            if connection.phase is Phase.READY:  # it has worked, so the reconnect starts with short time limits
                 self.endpoints.recovered()
             self._parts.interrupt(connection, reason)
             self._leave_current()
+            # An endpoint that is not direct may be a load balancer, which can lead to another member at once.
             self._failed(connection, now, reason, refusal, again=not connection.direct)
         connection.phase = Phase.CLOSED
         self.closing.append(connection)

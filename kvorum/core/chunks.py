@@ -38,7 +38,7 @@ class Chunks:
             if frame and self._pieces:
                 raise BrokenChunks("sent a batch between the chunks of another")
             return frame
-        length, method, _, more, id = HEADER.unpack_from(frame)
+        length, method, _, more, id = HEADER.unpack_from(frame)  # the status is 1 if more chunks follow
         if length != len(frame) - HEADER.size or method or id or more > 1 or (more and not length):
             raise BrokenChunks("sent a malformed chunk")
         self._size += length
@@ -70,6 +70,7 @@ class Parts:
         """
         if len(batch) < HEADER.size or batch[_KIND_AT] != _PART:
             return batch
+        # The status is 1 in a reply's first part, whose payload begins with the length of the whole reply.
         length, method, _, first, id = HEADER.unpack_from(batch)
         piece = memoryview(batch)[HEADER.size :]
         if length != len(piece) or first != (id not in self._replies) or (first and length < _LENGTH_BYTES):
@@ -86,6 +87,6 @@ class Parts:
         pieces.append(piece)
         if len(piece) == missing:
             return b"".join(pieces)
-        if length:
+        if length:  # an empty part ends the reply to a cancelled call, and its pieces are dropped
             self._replies[id] = missing - len(piece), pieces
         return b""

@@ -92,6 +92,7 @@ class Discovery:
         error = errors.from_wire(status, payload.decode("utf-8", "replace"))
         token = connection.token or b""
         login = self._login
+        # A login needs a password, and is tried only once in each refresh.
         if login is None or login.is_given or self._has_logged_in:
             return
         if renews(error, token) and needs_login(error, token):

@@ -75,7 +75,7 @@ def _address(text: str, default_port: int = DEFAULT_PORT) -> str:
     if mark and scheme != "tcp":
         raise ValueError(f"endpoint {text!r}: expected host:port or a client URL, not {scheme}://")
     host, mark, port = rest.rpartition(":")
-    if not mark or rest.endswith("]"):
+    if not mark or rest.endswith("]"):  # no port: the colons in brackets belong to an IPv6 address
         host, port = rest, str(default_port)
     if not host or "/" in host or not port.isdigit() or not 0 < int(port) < 65536:
         raise ValueError(f"endpoint {text!r} is not host:port")
@@ -165,16 +165,17 @@ class Endpoints:
         return [e.address for e in self._list[: self._given]]
 
     def learn(self, addresses: Iterable[str], *, proven: bool = False) -> None:
-        """Append the addresses that are not in the list yet."""
+        """Append the addresses that are not in the list yet. With `proven`, they count as having worked."""
         known = {e.address for e in self._list}
         self._list += [_Endpoint(address, proven=proven) for address in addresses if address not in known]
-        if not known:
+        if not known:  # the list was empty, so no endpoint has been chosen to start with
             self.draw()
 
     def retain(self, addresses: Iterable[str]) -> None:
         """Forget the endpoints that are neither among these nor given."""
         wanted = {*addresses, *self.given()}
         kept = [e for e in self._list if e.address in wanted]
+        # Keep the position at the same endpoint, or at the next one that is kept.
         turn = sum(e.address in wanted for e in self._list[: self._turn])
         self._turn = 0  # another thread may call next()
         self._list = kept
@@ -224,7 +225,7 @@ class Endpoints:
         if not error.text.endswith(LEARNER):
             return False
         url = url_of(address)
-        if url is not None and url.is_shared:
+        if url is not None and url.is_shared:  # its host name also leads to other members
             return True
         others = (e for e in self._list if e.address != address)
         return any(not e.reason.endswith(LEARNER) for e in others)

@@ -55,6 +55,7 @@ def grant(
     began = monotonic()
     for number in range(GRANT_CALLS_MAX):
         sent_at = monotonic()
+        # The first call gets the whole timeout, and each later one what is left of it.
         left = timeout if timeout is None or not number else max(began + timeout - sent_at, 0.001)
         response = (
             yield api.refresh_lease(granted_id, timeout=left)
@@ -127,7 +128,7 @@ class KeepAlives:
             lease.deadline = max(lease.deadline, sent_at + ttl)
             lease.renew_at = sent_at + ttl / 3
         else:
-            lease.deadline = 0.0
+            lease.deadline = 0.0  # the next expired() reports the loss
             lease.renew_at = 0.0
 
     def failed(self, lease: HeldLease, now: float) -> None:

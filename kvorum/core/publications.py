@@ -25,6 +25,8 @@ def joined(frames: Iterable[bytes]) -> Iterator[bytes]:
     for frame in frames:
         topic, first, last = HEAD.unpack_from(frame) if len(frame) > HEAD.size else (b"", 0, 0)
         size += len(frame)
+        # `run` has the frames to be merged. A frame joins it only if it has the same topic, continues its revisions
+        # without a gap, and fits into JOINED_BYTES. A frame without events gets revision 0 above, and stays alone.
         if run and not (topic == run_topic and run_first < first <= run_last + 1 <= last and size <= JOINED_BYTES):
             yield _as_one(run, run_last)
             run = []

@@ -52,6 +52,7 @@ class Stream:
         to read. `header` and `count` are those of the whole range."""
 
     def suspend(self, message: bytes) -> None:
+        """Store the bookmark of a SUSPENDED message. Raises struct.error or DecodeError if it is malformed."""
         bookmark = pb.RangeResponse.FromString(message.removeprefix(SUSPENDED))
         if not bookmark.kvs:
             raise struct.error
@@ -75,6 +76,7 @@ class Stream:
         self.parts.append(part)
 
     def _restore_totals(self, response: pb.RangeResponse) -> None:
+        """Give a response from a reopened stream the header and the count of the whole range, if it has a header."""
         if self.bookmark is not None and response.HasField("header"):
             response.header.CopyFrom(self.bookmark.header)
             response.count = self.bookmark.count

@@ -64,6 +64,7 @@ class ReadAhead:
         """
         if self._window is None or not self._chunk_bytes:
             return
+        # The numbers of chunks that have yet to arrive, and of requests for them that are in flight.
         missing = math.ceil(self._left / self._chunk_bytes) - len(self._early)
         requested = sum(1 for sent in self._in_flight if sent.window)
         for _ in range(min(self._window.size, missing) - requested):
@@ -87,6 +88,7 @@ class ReadAhead:
         if self._window is None and response.window > 1 and not self._is_shared:
             self._window = Window(min(response.window, WINDOW_MAX), now - since)
         self._chunk_bytes = self._chunk_bytes or len(response.blob)
+        # A response that was not requested ahead, or that has no chunk, needs no sorting.
         if sent is None or self._window is None or not response.blob:
             yield self._reader.read(response, now - since)
             return

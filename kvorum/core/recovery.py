@@ -25,6 +25,7 @@ def carry_over(calls: Iterable[Call], session: Session, backlog: Backlog) -> Non
     begun, and any other write, ends with an error. Finished calls stay finished.
     """
     session.writes.clear()
+    # In the order of their IDs, which `session.writes` must have. The calls that were never sent come last.
     for call in sorted(calls, key=lambda call: (not call.id, call.id)):
         if call.finished:
             backlog.finished.append(call)

@@ -77,7 +77,11 @@ class RetryPolicy:
                 backlog.finish(call, error)
 
     def _write_failed(self, call: Call, error: KvorumError, now: float) -> None:
-        """Retry or finish a write in a session, after an error that the session has not recorded as its result."""
+        """Retry or finish a write in a session, after an error that the session has not recorded as its result.
+
+        It is retried after an outage. After a rate limit, it is retried only if it is in doubt, to learn its result. If
+        its session has ended, it starts again in a new one, unless it is in doubt: it could then be applied twice.
+        """
         backlog = self._backlog
         if isinstance(error, errors.Ambiguous) and error.code is Code.UNAVAILABLE:
             call.in_doubt = True
@@ -85,6 +89,7 @@ class RetryPolicy:
             backlog.retry(call, error, now)
         elif isinstance(error, errors.NoLeader):
             # A definite error is better than an attempt that the deadline cuts short, which would be ambiguous.
+            # The next attempt is expected to take as long as the average one so far.
             backlog.retry(call, error, now, (now - call.submitted_at) / (call.attempts + 1))
         elif isinstance(error, errors.TooManyRequests) and call.in_doubt:
             backlog.retry(call, error, now)
@@ -122,6 +127,7 @@ class RetryPolicy:
             return
         if login is not None and is_spent:
             login.refused(refused)
+        # The first repetition is sent at once, and later ones after a backoff.
         if call.renewed:
             self._backlog.retry(call, error, now)
         else:

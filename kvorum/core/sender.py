@@ -60,7 +60,7 @@ class Sender:
             connection.phase = Phase.HELLO_SENT
             return self._hello(connection, 0)
         login = self._login
-        slot = 0
+        slot = 0  # the token slot that the requests refer to; 0 for no token
         if login is not None and login.state is not State.DONE:
             self._next_id += 1
             return login.record(self._next_id)
@@ -117,6 +117,8 @@ class Sender:
                 payload = call.stream.remaining(payload)
                 call.idempotent = True  # also the call that reopens a suspended stream
             length = len(payload)
+            # A record is two items of `parts`: its header of 16 bytes, and its payload. A call that is too large for
+            # any batch goes alone, if the node accepts its size.
             if size + 16 + length > BATCH_BYTES_MAX or len(parts) >= 2 * BATCH_RECORDS_MAX:
                 if parts:
                     break
@@ -127,7 +129,7 @@ class Sender:
             if call.finished:  # cancelled while it waited
                 continue
             if session is not None and call.method in DEFINITIONS and DEFINITIONS[call.method].in_session:
-                if call.idempotent:
+                if call.idempotent:  # such as a transaction that only reads, which needs no session
                     call.id = id = id + 1
                 elif session_id and not call.session:
                     call.session = session_id
@@ -137,6 +139,7 @@ class Sender:
                     if not self._may_send(call, session, connection, now):
                         continue
                     call.id = id = id + 1
+                # The record's ID field tells the cluster that it may forget the results of all lower IDs.
                 if call.session != active:
                     active = call.session
                     parts += (pack(len(active), 0, _SESSION, 0, session.acknowledgement() or call.id), active)
@@ -185,12 +188,13 @@ class Sender:
         if self._login is not None and self._login.state is State.SENT:
             self._login.unsent()
             return
+        # Undo what next_batch() has recorded as sent. Hello and MemberList are dropped, and not queued again.
         at = 0
         calls = []
         while at < len(batch):
             length, _, kind, _, id = HEADER.unpack_from(batch, at)
             if kind == Kind.TOKEN:
-                connection.token = None
+                connection.token = None  # so that the next batch sets the token again
             elif kind == _SESSION or id in (connection.hello_id, connection.member_list_id):
                 pass
             elif id == connection.open_id:
@@ -202,7 +206,7 @@ class Sender:
                 calls.append(call)
                 if call.stream is not None:
                     self._streams.unopened(call.stream)
-            elif kind == Kind.STREAM_CLOSE or self._streams[id] is not None:
+            elif kind == Kind.STREAM_CLOSE or self._streams[id] is not None:  # flow control, unless the stream is gone
                 self._streams.controls.append(batch[at : at + 16 + length])
             at += 16 + length
         self._backlog.outbox.extendleft(reversed(calls))

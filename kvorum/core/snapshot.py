@@ -55,14 +55,15 @@ class SnapshotReader:
           DeadlineExceeded: the node responds, but has sent no chunk within the time limit.
         """
         self._waited = 0.0 if self._id and answer.blob else self._waited + seconds
+        # The node prepares the snapshot after it has assigned the ID, and before it sends the first chunk.
         limit = self._prepare_timeout if (self._id or answer.snapshot) and not self.bytes else self._timeout
         if self._waited > limit:
-            self._id = self._id or answer.snapshot
+            self._id = self._id or answer.snapshot  # so that cancel_request() can end the snapshot
             raise DeadlineExceeded(f"kvorum: the snapshot has made no progress for {limit:g} s")
-        if not self._id:
+        if not self._id:  # the first response only has the snapshot's ID
             self._id = answer.snapshot
             return b""
-        if self._left == 0 and answer.blob:
+        if self._left == 0 and answer.blob:  # all data has come, so this is the checksum
             if answer.blob != self._checksum.digest():
                 raise Unavailable("kvorum: the snapshot arrived damaged: its checksum is wrong", Code.DATA_LOSS)
             self.done = True

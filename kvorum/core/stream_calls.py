@@ -83,6 +83,7 @@ class StreamCalls:
         connection.cancellations += self._streams.abandon()
         for stream in self._streams.all_open():
             call = connection.pending.pop(stream.id, None)
+            # Only the call that opens a stream is idempotent.
             if call is not None and call.idempotent and not call.finished:
                 self._backlog.outbox.append(call)
                 self._streams.unopened(stream)

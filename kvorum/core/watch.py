@@ -153,6 +153,7 @@ class Watch:
         """Whether to create the watch again after a node has refused it, which only helps for an outdated token.
 
         This records the refused token. The watch fails if one is refused twice, or REFUSED_TOKENS_MAX in a row.
+        `can_log_in` says whether the client has a user. Without one, only AuthOldRevision is worth another attempt.
         """
         if not can_log_in:  # a certificate or a key names the user
             return isinstance(error, errors.AuthOldRevision)
@@ -160,7 +161,7 @@ class Watch:
             return False
         if not needs_login(error, self.token):
             return True
-        if not self.renewed:
+        if not self.renewed:  # the first refusal since a node has created the watch
             self._refused_tokens = ()
         self.renewed = True
         if self.token in self._refused_tokens:

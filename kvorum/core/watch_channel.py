@@ -160,6 +160,7 @@ class WatchChannel:
         self._members = self._calls.discovery.members  # it is no newer than this response
         self._routes.learn(hello, via, others)
         self.needs_endpoints = not len(self.endpoints)
+        # If the new login has returned the refused token again, the watches try it once more.
         if token != self.refused_token or token == replaces:
             self.refused_token = None
         if token != self._token:
@@ -204,7 +205,7 @@ class WatchChannel:
         for watch, error in check.verdicts(outcome).items():
             if error is not None and watch in self.doubts:
                 self._fail(watch, error)
-            elif self.doubts.get(watch) == check.seen[watch]:
+            elif self.doubts.get(watch) == check.seen[watch]:  # a newer doubt needs another read
                 del self.doubts[watch]
 
     def abort(self) -> None:
@@ -285,13 +286,14 @@ class WatchChannel:
         if current is not None and current is self.current and now >= current.progress_at:
             current.progress_at = now + PROGRESS_SECONDS
             live = [stream for stream, watch in self._streams.items() if watch.state is State.LIVE]
-            if live and not current.probes:
+            if live and not current.probes:  # not while an earlier request on the probe stream is unanswered
                 current.probes.append(live)
                 self._put(Kind.STREAM_MESSAGE, current.probe_stream, _PROGRESS_OF_ALL)
         self._leave_silent_topics(now)
         self._set_wake()
 
     def _set_wake(self) -> None:
+        """Set `wake_at` to the earliest time at which tick() has something to do."""
         current = self.current
         if current is None:
             waiting = any(watch.state is State.WAITING for watch in self._watches)
@@ -303,6 +305,7 @@ class WatchChannel:
             self.wake_at = min(current.give_up_at, current.probe_at, current.progress_at, idle_at, silent_at)
 
     def _dial(self, now: float) -> None:
+        # Adopt a newer list of members from the channel of the calls. That is safe only without a connection.
         members = self._calls.discovery.members
         if members is not None and members is not self._members:
             self._members = members
@@ -314,10 +317,11 @@ class WatchChannel:
             self.opening.append(self.current)
 
     def _probe(self, connection: Connection, now: float) -> None:
+        """Request progress on the stream without a watch, and start the time limit for the node's response."""
         if not connection.probe_stream:
             connection.probe_stream = self._new_stream()
             self._put(Kind.STREAM_OPEN, connection.probe_stream, _OPTIONS)
-        connection.probes.append([])
+        connection.probes.append([])  # this request is for no watch
         self._request_progress(connection.probe_stream)
         connection.probe_at = NEVER
         connection.give_up_at = now + PROBE_TIMEOUT_SECONDS
@@ -334,6 +338,7 @@ class WatchChannel:
         self._set_wake()
 
     def connected(self, connection: Connection, now: float) -> None:
+        """Go on after the handshake: send Hello if this is a node's port for calls, and otherwise open the watches."""
         if connection.phase is not Phase.DIALING:
             return
         if connection.endpoint in self._routes.request_ports:
@@ -470,7 +475,7 @@ class WatchChannel:
                 return
             whole = WatchResponse(response.header, response.events)
         for watch in list(topic.watches):
-            if watch.next < first:
+            if watch.next < first:  # a gap, which only a stream can fill
                 if watch.state is State.SUBSCRIBED:
                     self._open(watch)
                     self.wake_at = 0.0
@@ -495,6 +500,7 @@ class WatchChannel:
         watch.seen = max(watch.seen, last)
         if watch.progress_requested:
             watch.progress_requested = False
+            # A subscribed watch has no stream on which to ask, so its progress notification is made here.
             header = pb.ResponseHeader()
             header.CopyFrom(self._header)
             header.revision = last
@@ -558,23 +564,24 @@ class WatchChannel:
         elif response.created:
             if not self._is_of_cluster(connection, response.header, now):
                 return
-            if response.header.revision < watch.seen:
+            if response.header.revision < watch.seen:  # the member lags, or the cluster has gone back
                 self.doubts[watch] = watch.seen
             watch.seen = max(watch.seen, response.header.revision)
             watch.state = State.LIVE
             watch.renewed = False
-            watch.next = watch.next or response.header.revision + 1
+            watch.next = watch.next or response.header.revision + 1  # 0 means "from now on"
             self._header = response.header
             self._cluster = self._cluster or response.header.cluster_id  # etcd tells its IDs only to a user
             if not self._routes.member_ids.get(connection.endpoint):
                 self._routes.member_ids[connection.endpoint] = response.header.member_id
             if watch.progress_requested:
                 self._request_progress(stream)
+            # The node broadcasts these events. The watch keeps its stream until a publication connects.
             if len(response.topic) == TOPIC_BYTES and response.broadcast and response.topic != watch.topic:
                 self._unsubscribe(watch)
                 connection.broadcast = connection.broadcast or of_same_host(response.broadcast, connection.endpoint)
                 self._subscribe(watch, response.topic, now)
-            self._deliver(watch, None)
+            self._deliver(watch, None)  # tells the client that the watch is created
         else:
             if not connection.answered:
                 connection.answered = self._routes.worked(connection, now)
@@ -583,6 +590,8 @@ class WatchChannel:
                 return
             whole, size = taken
             has_events = len(whole) > 0
+            # A response to a progress request has the watch ID -1. Most such requests are the channel's own, so the
+            # reader gets the response only if it has asked for one.
             is_periodic_progress = not has_events and watch.request.progress_notify and response.watch_id != -1
             if has_events or watch.progress_requested or is_periodic_progress:
                 if not has_events:
@@ -600,6 +609,7 @@ class WatchChannel:
             return
         streams = connection.probes.popleft()
         revision = response.header.revision
+        # A response without `all_streams` covers no watch.
         left_out = set(response.all_streams.except_streams if response.HasField("all_streams") else streams)
         for stream in streams:
             watch = self._streams.get(stream)
@@ -618,7 +628,7 @@ class WatchChannel:
         if watch is not None and is_final:
             if not self._wait_for_token(watch, error):
                 self._fail(watch, error)
-        elif watch is not None or stream in (connection.probe_stream, 0):
+        elif watch is not None or stream in (connection.probe_stream, 0):  # 0: an error of the whole connection
             connection.answered = False  # the node cannot serve now: use another one
             self.lost(connection, now, error.text)
             if isinstance(error, errors.NoLeader):
@@ -634,6 +644,7 @@ class WatchChannel:
         if not watch.survives(error, can_log_in=self._has_user):
             return False
         self._close(watch)
+        # If the client's token has changed since the watch was opened, the new one is tried without a login.
         if self._has_user and watch.token == self._token and needs_login(error, watch.token):
             self.refused_token = self._token
         self._open(watch)
@@ -672,6 +683,7 @@ class WatchChannel:
                     self._open(watch)
 
     def _open(self, watch: Watch) -> None:
+        """Open a new stream that creates the watch from its `next` revision. While a new token is needed, it waits."""
         if self.refused_token is not None:
             watch.state = State.WAITING
             return
@@ -679,6 +691,7 @@ class WatchChannel:
         watch.state = State.OPENING
         watch.token = self._token
         self._streams[watch.stream] = watch
+        # Broadcasts are requested only at a member's watch port, and not through its port for calls.
         direct = self.current is not None and self.current.endpoint not in self._routes.request_ports
         self._put(Kind.STREAM_OPEN, watch.stream, _OPTIONS)
         self._put(Kind.STREAM_MESSAGE, watch.stream, watch.create(broadcast=direct))
@@ -699,6 +712,8 @@ class WatchChannel:
         watch.state = State.OVER
 
     def _leave(self, connection: Connection) -> None:
+        """Close the connection, and forget its streams and topics. All watches but the paused ones wait for the
+        next."""
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
         self.current = None

@@ -98,11 +98,14 @@ class Routes:
     def use_watch_ports(self) -> None:
         """Add the watch ports of the latest Hello."""
         ports = self._watch_ports
+        # Try the responding member's port next if it is new, and there are no endpoints yet or
+        # request ports are in use.
         if ports and ports[0] not in self.endpoints and (not len(self.endpoints) or self.request_ports):
             self.endpoints.prefer(ports[0])
         self.endpoints.learn(dict.fromkeys(ports))
 
     def _use_client_urls(self, via: ClientUrl) -> None:
+        """Use the URLs that the user has listed as the endpoints for watches, starting with `via`."""
         urls = dict.fromkeys(filter(None, map(url_of, self._listed.given())))
         self._knows_all = len(urls) > 1
         self._fallback = {}
@@ -134,6 +137,7 @@ class Routes:
         return True
 
     def failed(self, endpoint: str, now: float, reason: str, *, has_worked: bool, timed_out: bool) -> None:
+        # A request port may be a load balancer, so one that has worked is dialed again at once.
         again = has_worked and endpoint in self.request_ports
         self.endpoints.failed(endpoint, now, reason, again=again, timed_out=timed_out)
         if endpoint in self._fallback:
@@ -142,7 +146,8 @@ class Routes:
     def is_last_resort(self, endpoint: str, now: float, *, is_ready: bool) -> bool:
         """Whether a connection to this endpoint should be left once there are new endpoints to try.
 
-        That is so if its member has no leader, or if it is a request port that has failed and is not ready yet.
+        That is so if its member has no leader, or if the endpoint is a request port that has failed before and the
+        connection is still being made (`is_ready` is false).
         """
         if self.is_leaderless(endpoint, now):
             return True

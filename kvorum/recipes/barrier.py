@@ -61,6 +61,7 @@ class BaseBarrier:
     def _wait(self, until: float) -> Steps[bool]:
         """Wait until the barrier's present key, if any, is deleted. False at the monotonic time `until`."""
         found = first = yield api.get_response(self._key)
+        # After a compaction, read the key again. Another create revision shows that the barrier was opened meanwhile.
         while found.kvs and found.kvs[0].create_revision == first.kvs[0].create_revision:
             try:
                 return (yield from wait_deleted(self._key, found.header.revision + 1, until))
@@ -114,6 +115,7 @@ class _Participant(QueueEntry):
         key = self._waiting_key
         exchange = [txn.delete(self.key), txn.put(key, b"", self.lease)]
         exchanged, responses = yield from Write(api.transaction([self.is_mine], exchange, [txn.get(key)])).resolve()
+        # If the ticket is gone but the waiting key exists, an attempt whose response was lost has made the exchange.
         if not exchanged and not responses[0]:
             return False
         self.revision = responses.revision if exchanged else responses[0][0][1].create_revision
@@ -127,6 +129,7 @@ class _Participant(QueueEntry):
         If the response to redeem() was lost, either of them may exist.
         """
         deletions = [txn.delete(namespace + key) for key in (self._ticket or self.key, self._waiting_key)]
+        # Both branches delete. The comparison only makes the result say whether the entry's key existed.
         existed = txn.create(namespace + self.key) == self.revision
         return api.transaction([existed], deletions, deletions, timeout=timeout)
 
@@ -213,6 +216,8 @@ class BaseDoubleBarrier:
             yield None  # a cancellation during the write is raised here
             if opened:
                 return True
+            # The entry's key is gone, or another participant has entered since the count and may have opened the
+            # barrier. If the key exists and the barrier is still closed, count again.
             exists, ready = responses
             if exists and ready and ready[0][1].mod_revision > first.revision:
                 return True
@@ -236,6 +241,7 @@ class BaseDoubleBarrier:
         while True:
             with contextlib.suppress(Compacted):
                 return (yield from wait_event(self._ready, revision, until, "nodelete", ending))
+            # The watch was compacted, so read whether the ready key has been written meanwhile.
             found = yield api.get_response(self._ready)
             if found.kvs and found.kvs[0].mod_revision > entered:
                 return True

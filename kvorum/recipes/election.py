@@ -80,6 +80,7 @@ class BaseElection:
         except EntryLost as lost:
             raise NotLeading(str(lost)) from None
         finally:
+            # The campaign has failed. Forget its entry, unless a newer campaign has replaced it.
             if not entry.granted and entry.ending.happened and self._entry is entry:
                 self._entry = None
                 entry.abandon()
@@ -92,6 +93,7 @@ class BaseElection:
             raise NotLeading("the lease has ended")
 
     def _resign(self, entry: QueueEntry | None) -> Steps[None]:
+        # An entry that is still waiting in the queue is left alone.
         if entry is not None and entry.revision and (entry.granted or entry.ending.happened):
             yield from entry.leave()
             if self._entry is entry:

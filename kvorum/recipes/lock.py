@@ -214,7 +214,7 @@ class Lock(BaseLock, SyncHolder):
     """A distributed lock. Threads that share it wait for each other. It is not reentrant, but can be reused.
 
     take() returns a handle for one acquisition. acquire() and `with` store the acquisition in the Lock instead, where
-    release() and the properties find that of the calling thread.
+    release() and the properties find the acquisition that the calling thread has made.
 
     Args:
       name: the name of the lock, the same for all processes.

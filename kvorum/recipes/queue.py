@@ -166,6 +166,7 @@ class QueueEntry:
         self._lease_ending.listen(self.ending.lose)
         self.ending.listen(self._detach)
         suffix = b"" if self._prefers_plain_name() else _random_suffix()
+        # Try names until one is free: first in this process (`_claims`), and then in the cluster.
         while not self.revision:
             self.key = key_of(self._prefix, self.lease) + suffix
             suffix = _random_suffix()
@@ -186,10 +187,12 @@ class QueueEntry:
         on the caller's lease is still in doubt afterwards, the lease renewer deletes any key that it creates later.
         """
         is_plain = self.key == key_of(self._prefix, self.lease)
+        # Another client with the caller's lease may have the plain key. After a lost response, the
+        # join could mistake that key for its own.
         if is_plain and not self._owns_lease and (yield api.get_response(self.key, count_only=True)).count:
             self._unclaim()
             return
-        self._join = None
+        self._join = None  # first, so that after an interrupt the joins for an earlier name do not count as in doubt
         self._joins_seen = 0
         self._join = join = self._put_if(txn.create(self.key) == 0, value)
         try:
@@ -234,6 +237,8 @@ class QueueEntry:
             if written:
                 self._modified = responses.revision
                 return True
+            # The key has changed. If it is still this entry's, write again, unless an attempt whose response was lost
+            # has already stored the value.
             current, found = responses[0][0] if responses[0] else (None, None)
             if found is None or found.create_revision != self.revision:
                 return False
@@ -251,6 +256,7 @@ class QueueEntry:
         """
         while self._alive:
             try:
+                # The key directly ahead: the newest of those that were created before this entry's.
                 ahead: pb.RangeResponse = yield api.get_prefix_response(
                     self._prefix,
                     limit=1,
@@ -304,6 +310,7 @@ class QueueEntry:
         if self._owns_lease:
             yield from self.withdraw()
         self._removed = True
+        # After a lost response, the first attempt has probably deleted the key, provided that the lease was alive.
         return bool(deleted or (write.doubt and had_lease)) and not self.ending.lost
 
     def withdraw(self) -> Steps[None]:
@@ -329,6 +336,7 @@ class QueueEntry:
         lease = self._lease
         since = monotonic()
         renewals = self._lease_ending
+        # The three cases of the module's docstring. A cleanup is not needed once the lease has ended with its keys.
         if self._owns_lease:
             cleanup = Cleanup(api.revoke_lease(lease.id), _is_revoked, lambda: monotonic() < since + lease.ttl)
         elif self.revision:

@@ -171,6 +171,7 @@ def run(client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = N
 
 
 def _run(client: SyncClient, steps: Steps[T]) -> T:
+    """Perform each step that the recipe yields, send it the result or the error, and return the recipe's result."""
     resume = steps.send
     outcome = None
     deadline = Deadline()
@@ -209,6 +210,10 @@ def _do(client: SyncClient, step: Step, deadline: Deadline) -> Any:
 
 
 def _watch_once(client: SyncClient, step: WatchOnce, deadline: Deadline) -> Any:
+    """Start a watch and return its first response, or None when the step's time is up or its lock or lease has ended.
+
+    `deadline` limits only the creation of the watch.
+    """
     responses = client._start_watch(step.key, step.options, deadline.limit(client.timeout))
     try:
         for seconds in step.slices():

@@ -205,7 +205,7 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
 
     def __getitem__(self, key: Key) -> bytes:
         copy = self._copy
-        if copy.lookups_left and copy.instruction == _calling_instruction():
+        if copy.lookups_left and copy.instruction == _calling_instruction():  # within dict(view): see _Copy
             copy.lookups_left -= 1
             return copy.state[key]
         return self._current()[key]
@@ -235,6 +235,7 @@ class View(BaseView):
         self._thread.start()
 
     def _read(self) -> SyncWatch:
+        """Read all keys, and start a watch from that revision. If it is compacted meanwhile, read them again."""
         while True:
             self._announce(self._load(self._client.get_prefix_response(self._prefix)))
             with contextlib.suppress(Compacted):

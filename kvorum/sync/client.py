@@ -433,6 +433,7 @@ class Client(WatchMethods, BrowseMethods):
         *,
         is_shared: bool,
     ) -> None:
+        """Download the snapshot into `file`. After an exception, ask the node to discard the unfinished snapshot."""
         try:
             with closing(download(reader, self.call, self._engine, self.timeout, is_shared=is_shared)) as chunks:
                 for chunk in chunks:
@@ -515,7 +516,7 @@ class Client(WatchMethods, BrowseMethods):
         is_own = not self._engine.forked  # a forked child leaves its parent's connections alone
         if is_own and not self._closed and self._watches is not None:
             self._watches.close()
-        self._closed = True  # before the holders learn of their loss, so that none begins a call that is then cut off
+        self._closed = True  # before the locks are reported as lost, so that no holder begins a call that is cut off
         if is_own:
             self._keeper.close()
             for second in list(self._second_clients):

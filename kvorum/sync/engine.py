@@ -124,6 +124,7 @@ class Engine:
 
     def submit(self, call: Call) -> None:
         """Queue a call."""
+        # Only the first call of a batch checks for a fork.
         if not self._pid or (not self._inbox and self._pid != os.getpid()):
             self.adopt()
         try:
@@ -148,12 +149,13 @@ class Engine:
         """
         if self._pid != os.getpid():
             self.adopt()
-        if self._lock and self._holds_lock():
+        if self._lock and self._holds_lock():  # called from a callback or a signal handler, within this thread's I/O
             return 0
-        ticket = Call(0, b"", monotonic() + timeout)  # only holds the bell of this thread
+        ticket = Call(0, b"", monotonic() + timeout)  # a dummy call, through which this thread can be woken
         claim = (threading.get_ident(), ticket)
         done = 0
         try:
+            # Take the I/O lock if it is free, or else wait for it.
             if self._lock.setdefault(0, claim) is claim or self._queue_for_lock(claim, ticket.deadline):
                 done = self._turn()
                 while not (done or self._closed) and (left := ticket.deadline - monotonic()) > 0:
@@ -186,7 +188,7 @@ class Engine:
         The inbox is left alone, so no callback can run in this thread.
         """
         claim = (threading.get_ident(), _NO_CALL)
-        if self._lock.setdefault(0, claim) is not claim:
+        if self._lock.setdefault(0, claim) is not claim:  # another thread has the I/O lock
             return
         try:
             if self._sound and self._io is not None and not (self._closed or self.channel.load):
@@ -216,9 +218,10 @@ class Engine:
             if inbox is not None:
                 inbox.append(call)
             overdue = call.deadline + OVERDUE_SECONDS
+            # Take the I/O lock if it is free, or else wait for it. Meanwhile its holder may finish the call.
             if self._lock.setdefault(0, claim) is claim or self._queue_for_lock(claim, overdue):
                 self._turn()
-                if inbox is None and not call.finished:
+                if inbox is None and not call.finished:  # from wait(), whose caller may have shortened the deadline
                     self.channel.note_deadline(call)
                 while not call.finished:
                     self._turn(self._sleep(float("inf")))
@@ -228,6 +231,7 @@ class Engine:
         except BaseException:
             try:
                 self._cancel(call)
+                # Tell the node of the cancellation now, if this thread has the I/O lock and the channel is undamaged.
                 if self._lock.get(0) is claim and self._sound and self._io is not None and not self.forked:
                     self._sound = False
                     self._io[1].send_cancellations(monotonic())
@@ -314,6 +318,7 @@ class Engine:
             for fd in readable or ():
                 transport.readable(fd)
             transport.pump(now)
+            # Once the channel follows the members, it needs I/O between calls too.
             if self._idle_pump is None and channel.discovery.refresh_at != NEVER:
                 self._idle_pump = weakref.WeakMethod(self._pump_if_idle)
                 idle_engines.add(self._idle_pump)
@@ -325,6 +330,8 @@ class Engine:
             done += 1
             if call.waiter is not None:
                 call.waiter.ring()
+            # The values of `_submitted` are None, so this tests whether the call was still there:
+            # its callback runs once.
             if submitted and submitted.pop(call, False) is None and call.callback is not None:
                 self._sound = True  # an exception of the callback damages nothing
                 self._in_callback = True
@@ -342,11 +349,12 @@ class Engine:
         old = self._io
         poller = Poller()
         self._io = poller, FallbackTransport(self.channel, poller.watch, poller.unwatch, self._keys)
-        if old is None and self._created_in != self._pid:
+        if old is None and self._created_in != self._pid:  # created before a fork, and first used in the child
             self.channel.reseed(os.urandom(16))
         if old is not None:
             old[1].close()
             old[0].close()
+        # An exception in _turn() can leave a call both in the channel and in the inbox. It must not be sent twice.
         if self._inbox and self._inbox[0].submitted_at:
             self._inbox.popleft()
         calls = [call for call in {**self._submitted, **self._calls} if call.submitted_at or call.finished]

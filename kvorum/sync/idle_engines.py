@@ -79,10 +79,10 @@ class _IdleEngines:
 
 def _start_without_signals(thread: threading.Thread) -> None:
     """Start a thread that blocks all signals. It would otherwise receive those that the application blocks later."""
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())  # only reads the mask
     try:
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-        thread.start()
+        thread.start()  # it inherits the mask
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 

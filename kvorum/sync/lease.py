@@ -145,7 +145,7 @@ class LeaseKeeper(BaseKeeper):
             self.renewer.keep(held)
             return Lease(self, held, on_lost)
         except BaseException:
-            held.ending.give_up()
+            held.ending.give_up()  # the caller gets no Lease, so nobody could stop the renewals later
             raise
 
     def on_loss(self, ending: Ending, callback: Callable[[], object]) -> None:

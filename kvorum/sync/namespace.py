@@ -39,6 +39,7 @@ class BaseView:
         """Create the view of `client` under `prefix`. If `client` is a view itself, the two prefixes are joined."""
         root, outer = (client._root, client._namespace.prefix) if isinstance(client, BaseView) else (client, b"")
         view = object.__new__(_mixed(cast(type, cls), cast(type, type(root))))
+        # Through vars(), because __setattr__() would store these in the client.
         vars(view).update(_root=root, _namespace=Namespace(outer + to_bytes(prefix)))
         keeper = vars(view)["_keeper"] = view._new_keeper()
         keeper.prefix = view._namespace.prefix

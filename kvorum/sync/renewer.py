@@ -167,6 +167,7 @@ class Renewer:
                 self._running.release()
 
     def _serve(self) -> None:
+        """Create the second client, and work until close(), or until there has been nothing to do for IDLE_SECONDS."""
         with contextlib.closing(self._connect()) as self._client:
             self._send(api.hello(), lambda _: None)  # connects before the first renewal is due
             busy_at = monotonic()
@@ -192,6 +193,7 @@ class Renewer:
             heapq.heappop(self._timers)[2]()
         for renewal in self._keepalives.due(now + EARLY_SECONDS):
             self._renew(renewal)
+        # Wait for responses, or let more commands accumulate, or sleep until a renewal, a timer or a command is due.
         if self._unanswered:
             self._client.drive(TURN_SECONDS)
         elif commands:

@@ -54,5 +54,6 @@ def download(
                 response = exchange(reader.next_request()._replace(timeout=timeout))
             yield from ahead.received(response, since, monotonic())
     finally:
+        # Nobody waits for the remaining calls. They were submitted without a deadline, and get one so that they end.
         for call in calls:
             call.deadline = monotonic() + timeout

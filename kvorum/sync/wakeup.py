@@ -115,16 +115,20 @@ class Worker:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._running: dict[int, threading.Thread | None] = {}  # the first entry decides; None: it never runs
+        # The key 0 is set once, by the atomic setdefault(): to the thread that may run, or to None if none may.
+        self._running: dict[int, threading.Thread | None] = {}
 
     def start(self, run: Callable[[], None]) -> None:
         def run_if_first() -> None:
+            # The thread registers itself, because it may run before start() goes on. It does nothing if finish() or the
+            # thread of another start() was first.
             if self._running.setdefault(0, thread) is thread:
                 run()
 
         if not self._running:
             thread = threading.Thread(target=run_if_first, name=self._name, daemon=True)
             thread.start()
+            # Also register it here, because it may not have run yet, and a finish() after this call must wait for it.
             self._running.setdefault(0, thread)
 
     def finish(self, timeout: float | None = None) -> bool:

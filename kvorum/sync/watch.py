@@ -112,7 +112,7 @@ class WatchMethods:
         number = next(self._watch_ids)
 
         def run(delivery: Delivery, what: WatchResponse | KvorumError) -> None:
-            if number not in self._callbacks:
+            if number not in self._callbacks:  # cancelled while the delivery was queued
                 return
             if isinstance(what, KvorumError):
                 self._callbacks.pop(number, None)
@@ -127,7 +127,7 @@ class WatchMethods:
 
         def receive(delivery: Delivery) -> None:
             what = delivery.what
-            if what is not None and what is not CLOSED:
+            if what is not None and what is not CLOSED:  # the callback is not told of the creation, or of close()
                 thread.callbacks.put(lambda: run(delivery, what))
 
         try:
@@ -237,10 +237,10 @@ class Responses(Iterator[WatchResponse]):
         if delivery is None:
             raise WatchTimedOut(f"no event within {timeout:g} s")
         what = delivery.what
-        if not isinstance(what, WatchResponse):
+        if not isinstance(what, WatchResponse):  # the error that ends the watch, or None from cancel()
             self._queue.put(delivery)  # for other readers
             self._end = what or CLOSED
-            return self.get()
+            return self.get()  # raises, now that `_end` is set
         self._thread.consumed(delivery)
         return what
 

@@ -107,7 +107,7 @@ class WatchThread:
         outcome: Mailbox[Delivery] = Mailbox()
 
         def receive_first(first: Delivery) -> None:
-            if first.what is None:
+            if first.what is None:  # a node has created the watch
                 self._receivers[watch] = receive
             outcome.put(first)
 
@@ -156,7 +156,7 @@ class WatchThread:
         """End every watch, and wait for the threads."""
         self._closed = True
         self._poller.notify()
-        if not self._worker.finish():
+        if not self._worker.finish():  # the thread, which closes the poller at its end, has never run
             self._poller.close()
         self.callbacks.close(drop=True)
 
@@ -177,6 +177,7 @@ class WatchThread:
             self._poller.notify()
 
     def _run(self) -> None:
+        """The watch thread: work until close() or an exception, and then close the sockets and end every watch."""
         end: KvorumError = CLOSED
         try:
             while not self._closed:
@@ -219,6 +220,8 @@ class WatchThread:
             self._transport.readable(fd)
 
     def _hand_over(self, receive: Receiver, delivery: Delivery) -> None:
+        """Pass a delivery to its receiver, which is forgotten after an error. If the receiver raises, the watch
+        ends."""
         if isinstance(delivery.what, KvorumError):
             self._receivers.pop(delivery.watch, None)
         try:

@@ -23,7 +23,7 @@ class Workers:
     def __init__(self, name: str, limit: int) -> None:
         self._name = name
         self._jobs: deque[Callable[[], object]] = deque()
-        self._free = list(range(limit))
+        self._free = list(range(limit))  # one item per thread that may still start; pop() and append() are atomic
 
     def submit(self, job: Callable[[], object]) -> None:
         self._jobs.append(job)

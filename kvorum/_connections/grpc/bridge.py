@@ -96,6 +96,7 @@ class Bridge:
         if record.kind == Kind.TOKEN:
             self._token = record.payload
         elif record.kind in (Kind.CALL, Kind.STREAM_OPEN):
+            # In a request, the status field is the token slot, and 0 means no token.
             metadata = [(b"token", self._token)] if record.status else []
             inbox: asyncio.Queue[bytes] = asyncio.Queue()
             task = self._tasks.create_task(self._run(record, metadata, inbox))
@@ -155,8 +156,10 @@ class Bridge:
         )
 
     async def _call(self, method: Method, request: bytes, metadata: Metadata) -> bytes:
+        """Serve one call of the channel, and return its encoded response. Most methods are a single unary gRPC call."""
         if method is Method.HELLO:
             return (await self._hello(pb.HelloRequest.FromString(request), metadata)).SerializeToString()
+        # A login right after Hello belongs to the connection's setup (see server_is_stopping).
         if method is Method.AUTHENTICATE and self._connection.accepted_id == self._setup_id:
             self._setup_id += 2  # a client's streams have odd IDs
         if method is Method.SNAPSHOT:
@@ -205,6 +208,10 @@ class Bridge:
         raise errors.ConnectionLost
 
     async def _kvorums_hello(self, metadata: Metadata) -> pb.HelloResponse | None:
+        """The server's response to kvorum's Hello, or None if it lacks that method, as etcd does.
+
+        Raises _NotKvorum instead of returning None if the client needs kvorum's own methods.
+        """
         if self._is_kvorum:
             request = pb.HelloRequest(protocol=wire.PROTOCOL).SerializeToString()
             try:

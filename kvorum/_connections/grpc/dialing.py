@@ -91,6 +91,8 @@ async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | No
                 address = untried.pop(0)
                 rotation.dialed(address)
                 running[asyncio.create_task(_dial_address(url, address, context))] = address
+            # Wait until the next address is due. After the last, wait without a limit, unless there
+            # is a refusal to report.
             is_refused = not needs_all_refusals and any(isinstance(error, Misconfigured) for error in failures)
             patience = DIAGNOSIS_SECONDS if is_refused else None
             timeout = rotation.head_start(untried[0]) if untried else patience
@@ -111,7 +113,7 @@ async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | No
     refusals = [error for error in failures if isinstance(error, Misconfigured)]
     if needs_all_refusals and 0 < len(refusals) < len(failures):
         raise ConnectionError(str(refusals[0]))
-    raise min(refusals or failures, key=is_closed_port)
+    raise min(refusals or failures, key=is_closed_port)  # "connection refused" only if there is no other failure
 
 
 def _discard(loser: asyncio.Task[Http2]) -> None:
@@ -132,6 +134,7 @@ async def _dial_address(url: ClientUrl, address: str, context: ssl.SSLContext | 
             raise Misconfigured(f"{_rejected(tls)} (TLS alert: {alert})") from None
         if alert == "handshake failure":  # TLS 1.2 has no alert for a missing certificate
             raise Misconfigured(f"{_rejected(tls)} (TLS alert: {alert}; or it shares no cipher suite)") from None
+        # No alert names the cause. Connect again to find out whether the server expects the other scheme.
         if await _speaks_tls(url, address):
             if context is None:
                 raise Misconfigured("the server uses TLS: use an https:// URL, and --cacert") from None

@@ -127,6 +127,7 @@ class Http2:
         self._h2.increment_flow_control_window(WINDOW_BYTES)
         self._flush()
         header = await self._reader.readexactly(_FRAME_HEADER_BYTES)
+        # A frame begins with three bytes of length and one of type. No real SETTINGS frame has 64 KiB or more.
         if header[0] or header[3] != _SETTINGS:
             raise NotHttp2("does not speak gRPC")
         self._handle(header + await self._reader.readexactly(int.from_bytes(header[:3])))
@@ -143,6 +144,7 @@ class Http2:
             while len(unread) >= (size := _FRAME_HEADER_BYTES + int.from_bytes(unread[:3])):
                 self._handle(bytes(unread[:size]))
                 del unread[:size]
+            # Reopen the connection's window whenever a quarter of it is used.
             if (used := WINDOW_BYTES - self._h2.inbound_flow_control_window) >= WINDOW_BYTES // 4:
                 self._h2.increment_flow_control_window(used)
             self._changed.set()
@@ -204,7 +206,7 @@ class Http2:
         self._h2.send_headers(id, [*self._target, (b":path", path.encode()), *_HEADERS, *metadata])
         call = self._calls[id] = Call(self, id, self._options if limited else _UNLIMITED)
         try:
-            if id >= STREAM_ID_MAX:
+            if id >= STREAM_ID_MAX:  # the stream IDs are used up, so later calls need a new connection
                 self._go_away(id)
             self._admit_next()
             yield call
@@ -216,7 +218,10 @@ class Http2:
                 self._flush()
 
     async def unary(self, path: str, request: bytes, metadata: Metadata, *, limited: bool = True) -> bytes:
-        """Send one request, and return its response. Raises KvorumError."""
+        """Send one request, and return its response. Raises KvorumError.
+
+        With `limited`, the user's size limits for requests and responses apply.
+        """
         slots = self._control_slots if path in _CONTROL_PATHS else self._slots
         async with slots, self.call(path, metadata, limited=limited) as call:
             await call.send(request, last=True)
@@ -266,7 +271,7 @@ class Http2:
         while self._waiting and (self._has_room() or not self.takes_calls):
             if not (turn := self._waiting.popleft()).done():
                 turn.set_result(None)
-                if self.takes_calls:
+                if self.takes_calls:  # otherwise all waiting calls are woken, so that they fail
                     return
 
     def _wake_all(self) -> None:
@@ -355,6 +360,7 @@ class Call:
     async def receive(self) -> bytes | None:
         """The next message, or None after the last. Raises the call's error after the messages that preceded it."""
         while (message := self._next_message()) is None and not self.has_ended:
+            # The stream's window is reopened only here, when the reader waits for data.
             if self._unacknowledged >= WINDOW_BYTES // 4:
                 self._connection.reopen_window(self, self._unacknowledged)
                 self._unacknowledged = 0

@@ -62,6 +62,7 @@ class Renewals:
         batch = self._unsent.get(metadata)
         if batch is None or len(batch.requests) >= RENEWALS_MAX:
             batch = self._unsent[metadata] = self._start(metadata)
+            # The batch is sent in the loop's next turn, so later renewals must not join it.
             asyncio.get_running_loop().call_soon(self._unsent.pop, metadata, None)
         return batch
 

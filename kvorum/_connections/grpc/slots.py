@@ -22,7 +22,7 @@ class Slots:
         try:
             await granted
         except asyncio.CancelledError:
-            if not granted.cancelled():
+            if not granted.cancelled():  # it was given a slot just before the cancellation
                 self._release()
             raise
 

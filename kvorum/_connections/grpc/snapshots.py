@@ -97,6 +97,7 @@ class Snapshots:
         if isinstance(chunk, Unprocessed | RefusedStream) and id in _unstarted:  # a snapshot changes nothing
             self._end(id)
             raise Unprocessed
+        # The snapshot now counts as started, unless the server has only refused the token.
         if not (isinstance(chunk, KvorumError) and renews(chunk, b"")):
             _unstarted.discard(id)
         if isinstance(chunk, KvorumError):

@@ -85,7 +85,7 @@ class GrpcSocket:
         responses = self._worker.responses
         if not responses:
             with suppress(BlockingIOError):
-                self._worker.readable.recv(1 << 16)
+                self._worker.readable.recv(1 << 16)  # discards the wake-up bytes; a response may come meanwhile
         return responses.popleft() if responses else None
 
     def read_monitor(self) -> None:

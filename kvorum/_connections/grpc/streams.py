@@ -63,10 +63,11 @@ async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> Async
             raise
     # etcd before 3.7: read pages, all at the revision of the first.
     request = pb.RangeRequest.FromString(encoded)
+    # A request with its own limit or order is read in one call, because the pages continue by key.
     is_paged = not (request.limit or request.sort_order or request.sort_target)
     if is_paged:
         request.limit = PAGE_KEYS
-    last: pb.RangeResponse | None = None
+    last: pb.RangeResponse | None = None  # the first page's header and count, which belong into the last part
     while True:
         try:
             response = await connection.unary(METHODS[Method.RANGE].path, request.SerializeToString(), metadata)

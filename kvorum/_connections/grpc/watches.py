@@ -62,8 +62,8 @@ class Watches:
         A probe is not sent to the server, because etcd ignores a progress request on a stream without a watch. It gets
         its response here, and HTTP/2's pings detect a silent server instead. There are two such responses:
 
-        - An empty one, if the server's progress responses can be trusted (kvorum._connections.grpc.progress). It
-          reports on no watch, so the channel goes on to request the progress of each.
+        - An empty one, if the server `is_kvorum`, or is an etcd whose progress responses can be trusted
+          (kvorum._connections.grpc.progress). It reports on no watch, so the channel requests the progress of each.
         - Otherwise one with `all_streams`, which reports revision 0 for every watch. That advances no watch, and keeps
           the channel from requesting more.
         """
@@ -80,13 +80,14 @@ class Watches:
             stream = self._streams[key] = _SharedStream(
                 self._connection, metadata, self._tasks, lambda: is_kvorum or bool(self._has_progress)
             )
+        # etcd is slow at making fragments, so they are requested only if the user limits the size of responses.
         if not (is_kvorum or self._connection.limits_responses):
             request = without_fragments(request)
         watch = _Watch(request, inbox, deliver)
         stream.add(watch)
         try:
             while True:
-                await inbox.get()
+                await inbox.get()  # a progress request, or b"" when the shared stream has ended
                 if stream.error is not None:
                     raise stream.error_of(watch)
                 stream.request_progress(watch)  # the channel has no other request for an existing watch
@@ -184,6 +185,7 @@ class _SharedStream:
                 call.end(error)
 
     def _dispatch(self, encoded: bytes) -> None:
+        """Pass a response to the watch that it names. One for the whole stream cancels all watches, or is progress."""
         response = pb.WatchResponse.FromString(encoded)
         if response.created:
             if self._uncreated:
@@ -210,11 +212,12 @@ class _SharedStream:
                 watch.stale_responses = self._unanswered
                 start = pb.WatchRequest.FromString(watch.create).create_request.start_revision
                 head = response.header.revision
+                # A watch that starts in the past still has to get the events up to `head`.
                 watch.safe_revision = head + 1 if 0 < start <= head else head
                 self._by_id[watch.id] = watch
-        elif not response.canceled:
+        elif not response.canceled:  # the channel has closed the watch while the server was creating it
             self._cancel(response.watch_id)
-        while self._uncreated and self._uncreated[0] not in self.watches:
+        while self._uncreated and self._uncreated[0] not in self.watches:  # skip those that were cancelled meanwhile
             self._uncreated.popleft()
         if self._uncreated:
             self._outbox.put_nowait(self._uncreated[0].create)

@@ -115,6 +115,7 @@ class Lock(BaseLock, AsyncHolder):
 
     def _finder(self) -> _Find:
         own = self._owners.own(caller := self._caller())
+        # The caller's own acquisition is fixed now. Any other is looked for when the coroutine runs.
         return lambda: own or self._owners.find(caller)
 
     async def take(self, timeout: float | None = None) -> Hold:

@@ -77,6 +77,7 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
             if cancelled is not None:
                 raise cancelled from error
             raise
+        # Raise a remembered cancellation in the recipe, in place of this step. Its cleanup steps are shielded.
         if cancelled is not None and (not shielded or isinstance(step, Pause)):
             shielded = True
             resume = steps.throw
@@ -132,6 +133,10 @@ async def _do(client: AsyncClient, step: Step, deadline: Deadline) -> Any:
 
 
 async def _watch_once(client: AsyncClient, step: WatchOnce, deadline: Deadline) -> Any:
+    """Start a watch and return its first response, or None when the step's time is up or its lock or lease has ended.
+
+    `deadline` limits only the creation of the watch.
+    """
     responses = client.watch_response(step.key, **step.options)
     try:
         async with asyncio.timeout(None if deadline == Deadline() else deadline.limit(math.inf)):

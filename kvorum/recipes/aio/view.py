@@ -42,6 +42,7 @@ class View(BaseView):
         self._task.add_done_callback(self._ended)
 
     async def _read(self) -> AsyncWatch:
+        """Read all keys, and start a watch from that revision. If it is compacted meanwhile, read them again."""
         while True:
             await self._announce(self._load(await self._client.get_prefix_response(self._prefix)))
             responses = self._client.watch_prefix_response(self._prefix, **self._watch_options())
