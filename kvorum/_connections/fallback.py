@@ -134,10 +134,10 @@ class FallbackTransport(CallTransport):
                 address = connection.found = address.url
             elif address.is_native is None:
                 # The gRPC URL can have another port, as for the default endpoint with TLS settings.
-                elsewhere = address.partition("://")[2] != address.url.partition("://")[2]
+                has_other_port = address.partition("://")[2] != address.url.partition("://")[2]
                 # Test a silent port after half of the dial's time at the latest, so that time is left for gRPC.
                 silent_at = min(now + SILENCE_SECONDS, (now + connection.give_up_at) / 2)
-                self._attempt = _Attempt(connection, address, now, silent_at, may_turn=elsewhere)
+                self._attempt = _Attempt(connection, address, now, silent_at, may_turn=has_other_port)
         elif isinstance(connection.endpoint, NativeFirst) and not connection.endpoint.may_look_up:
             self._lost_to_client_port(connection, now)
             return

@@ -332,10 +332,10 @@ class Channel:
             self._suspect(current, now, "does not support sessions")
         elif now >= current.probe_at:
             self._probe(current, now)
-        is_stale = now >= self.discovery.refresh_at
-        if is_stale:
+        is_refresh_due = now >= self.discovery.refresh_at
+        if is_refresh_due:
             self.discovery.refresh(self.current, now)
-        if self.current is None and (self.outbox or is_stale):
+        if self.current is None and (self.outbox or is_refresh_due):
             self._dial(now)
         self._set_wake()
 

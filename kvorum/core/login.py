@@ -100,12 +100,12 @@ class Login:
         """
         if self.state is State.DONE or now < self.due_at:
             return False
-        silent = self.state is State.SENT
-        if silent:
+        has_timed_out = self.state is State.SENT
+        if has_timed_out:
             self._timeout = min(2 * self._timeout, LOGIN_SECONDS_MAX)
         self.state = State.WANTED
         self.due_at = now + self._timeout
-        return silent
+        return has_timed_out
 
     def record(self, id: int) -> bytes:
         """Mark a wanted login as sent, and return its encoded request with this ID. Empty if no login is wanted."""

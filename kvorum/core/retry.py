@@ -119,13 +119,13 @@ class RetryPolicy:
           UserEmpty, which can be about the request itself. A write in doubt goes on, to learn its recorded result.
         """
         login = self._login
-        is_spent = needs_login(error, refused)
-        is_lasting = isinstance(error, errors.UserEmpty) or (is_spent and login is not None and login.is_given)
+        needs_new_token = needs_login(error, refused)
+        is_lasting = isinstance(error, errors.UserEmpty) or (needs_new_token and login is not None and login.is_given)
         partly_read = call.stream is not None and not call.idempotent
         if partly_read or (call.renewed and is_lasting and not call.in_doubt):
             self._backlog.finish(call, error)
             return
-        if login is not None and is_spent:
+        if login is not None and needs_new_token:
             login.refused(refused)
         # The first repetition is sent at once, and later ones after a backoff.
         if call.renewed:

@@ -106,7 +106,7 @@ class Sender:
         session = self._session
         session_id = session.id if session is not None and connection.sessions else _PLAIN
         token = connection.token or b""
-        active = _PLAIN  # the session that covers the next record
+        named_session = _PLAIN  # the session that covers the next record
         size = sum(map(len, parts))
         if connection.sessions:
             size += _SESSION_RECORD_BYTES + HEADER.size  # space for one session record and for SessionOpen
@@ -140,9 +140,12 @@ class Sender:
                         continue
                     call.id = id = id + 1
                 # The record's ID field tells the cluster that it may forget the results of all lower IDs.
-                if call.session != active:
-                    active = call.session
-                    parts += (pack(len(active), 0, _SESSION, 0, session.acknowledgement() or call.id), active)
+                if call.session != named_session:
+                    named_session = call.session
+                    parts += (
+                        pack(len(named_session), 0, _SESSION, 0, session.acknowledgement() or call.id),
+                        named_session,
+                    )
                     size += _SESSION_RECORD_BYTES
             else:
                 call.id = id = id + 1

@@ -692,9 +692,9 @@ class WatchChannel:
         watch.token = self._token
         self._streams[watch.stream] = watch
         # Broadcasts are requested only at a member's watch port, and not through its port for calls.
-        direct = self.current is not None and self.current.endpoint not in self._routes.request_ports
+        is_watch_port = self.current is not None and self.current.endpoint not in self._routes.request_ports
         self._put(Kind.STREAM_OPEN, watch.stream, _OPTIONS)
-        self._put(Kind.STREAM_MESSAGE, watch.stream, watch.create(broadcast=direct))
+        self._put(Kind.STREAM_MESSAGE, watch.stream, watch.create(broadcast=is_watch_port))
 
     def _close(self, watch: Watch) -> None:
         if self._streams.pop(watch.stream, None) is not None:

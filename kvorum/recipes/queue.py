@@ -335,12 +335,12 @@ class QueueEntry:
             return
         lease = self._lease
         since = monotonic()
-        renewals = self._lease_ending
+        lease_ending = self._lease_ending
         # The three cases of the module's docstring. A cleanup is not needed once the lease has ended with its keys.
         if self._owns_lease:
             cleanup = Cleanup(api.revoke_lease(lease.id), _is_revoked, lambda: monotonic() < since + lease.ttl)
         elif self.revision:
-            cleanup = Cleanup(self._delete(self._keeper.prefix), _is_response, lambda: not renewals.happened)
+            cleanup = Cleanup(self._delete(self._keeper.prefix), _is_response, lambda: not lease_ending.happened)
         elif self._joins_in_doubt:
             cleanup = self._delete_when_created()
         else:

@@ -283,10 +283,10 @@ class Http2:
             self._read_goaway(frame[_FRAME_HEADER_BYTES:])
             return
         try:
-            happened = self._h2.receive_data(frame)
+            received_events = self._h2.receive_data(frame)
         except ProtocolError as error:
             raise ConnectionError(f"violates HTTP/2: {error}") from None
-        for event in happened:
+        for event in received_events:
             if isinstance(event, events.RemoteSettingsChanged):
                 self._stream_limit_changed()
             elif call := self._calls.get(getattr(event, "stream_id", 0)):

@@ -45,17 +45,17 @@ async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> Async
     If the auth token is refused between two pages, the last item is SUSPENDED and a RangeResponse with the next key, so
     that the channel can go on from there with a new token.
     """
-    latest = b""
+    latest_part = b""
     try:
         async with connection.call(METHODS[Method.RANGE_STREAM].path, metadata) as call:
             await call.send(encoded, last=True)
             while (part := await call.receive()) is not None:
-                latest = part
+                latest_part = part
                 yield part
         return
     except errors.AuthOldRevision:
         # etcd has permitted the read at its start. After the last part, it reports that any user has changed since.
-        if pb.RangeStreamResponse.FromString(latest).range_response.HasField("header"):
+        if pb.RangeStreamResponse.FromString(latest_part).range_response.HasField("header"):
             return
         raise
     except errors.Refused as error:
@@ -67,24 +67,24 @@ async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> Async
     is_paged = not (request.limit or request.sort_order or request.sort_target)
     if is_paged:
         request.limit = PAGE_KEYS
-    last: pb.RangeResponse | None = None  # the first page's header and count, which belong into the last part
+    totals: pb.RangeResponse | None = None  # the first page's header and count, which belong into the last part
     while True:
         try:
             response = await connection.unary(METHODS[Method.RANGE].path, request.SerializeToString(), metadata)
         except Unprocessed as error:
-            if last is None:
+            if totals is None:
                 raise
             raise errors.Unavailable(error.text) from None  # the stream as a whole must not begin again
         except errors.Refused as error:
-            if last is None or not renews(error, b""):
+            if totals is None or not renews(error, b""):
                 raise
-            last.kvs.add(key=request.key)
-            yield SUSPENDED + last.SerializeToString()
+            totals.kvs.add(key=request.key)
+            yield SUSPENDED + totals.SerializeToString()
             return
         page = pb.RangeResponse.FromString(response)
-        last = last or pb.RangeResponse(header=page.header, count=page.count)
+        totals = totals or pb.RangeResponse(header=page.header, count=page.count)
         if not (is_paged and page.more and page.kvs):
-            page.MergeFrom(last)
+            page.MergeFrom(totals)
             yield pb.RangeStreamResponse(range_response=page).SerializeToString()
             return
         yield pb.RangeStreamResponse(range_response=pb.RangeResponse(kvs=page.kvs)).SerializeToString()
