@@ -64,6 +64,7 @@ def is_etcdctls(root: Map) -> bool:
     """Whether the document looks like the output of `etcdctl get -w json`."""
     if not root.pairs or len(root.pairs) > 4 or not _names(root) <= {"header", "kvs", "more", "count"}:
         return False
+    # Either the first element of "kvs" or the header must have etcd's field names. An empty result has no "kvs".
     kvs = next((value.items for key, value in root.pairs if key.text == "kvs" and isinstance(value, Items)), [])
     if kvs and {"key", "mod_revision"} <= _names(kvs[0]):
         return True
@@ -72,6 +73,7 @@ def is_etcdctls(root: Map) -> bool:
 
 
 def etcdctl_entries(root: Map) -> Iterator[Entry]:
+    """Yield the keys in an output of `etcdctl get -w json`. Raises FileError if it lacks keys or all values."""
     response = _fields(root)
     kvs = response.get("kvs", Items(root.line, []))
     if not isinstance(kvs, Items):

@@ -73,6 +73,7 @@ class _Parser:
         while (first := self.peek()) != "}":
             if first != '"':
                 raise self._unexpected("a key in double quotes")
+            # The fast path. It matches only if another key follows, so the general code below always has a member.
             while member := _PLAIN_MEMBER.match(self._text, self._at):
                 self._limits.add_node(self.line, depth + 1, 2)
                 node.pairs.append((Scalar(self.line, member[1]), Scalar(self.line, member[2])))

@@ -42,11 +42,12 @@ class Content(NamedTuple):
 def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int | None = None) -> Content:
     """Parse a file into keys and values, with `prefix` before each key. Raises FileError.
 
-    `document` chooses one of several documents. It counts from 1, and skips the empty ones.
+    Keys that an output of etcdctl shows with a lease are left out, unless `with_leases` is set. `document` chooses one
+    of several documents. It counts from 1, and skips the empty ones.
     """
     if len(raw) > BYTES_MAX:
         raise FileError(0, f"the file is larger than {BYTES_MAX >> 20:,} MiB: split it")
-    lines: dict[bytes, int] = {}
+    lines: dict[bytes, int] = {}  # the line of each key so far, to report duplicates
     values: dict[bytes, bytes] = {}
     leased = []
     lists = set()
@@ -92,6 +93,7 @@ def _decode(raw: bytes) -> str:
         if error.end == len(error.object) and encoding != "utf-8":
             raise FileError(line, "the file ends within a character, so it is incomplete") from None
         raise FileError(line, "the text is cut, or is not UTF-8 or UTF-16: save the file as UTF-8") from None
+    # Also drop byte order marks, and the Ctrl-Z that marks the end of a file in DOS.
     text = text.lstrip("\ufeff").removesuffix("\x1a").replace("\r\n", "\n").replace("\r", "\n")
     return text if text.endswith("\n") else text + "\n"
 
@@ -101,12 +103,14 @@ def _parse(text: str, document: int | None) -> Document:
 
     Malformed JSON is not tried as YAML, which would accept many of its mistakes and read other keys.
     """
+    # Braces or brackets without any double quote, as in {a: 1}, are YAML, unless a JSON comment comes first.
     if json_tree.begins_like_json(text) and ('"' in text or text.lstrip().startswith("/")):
         return json_tree.parse(text, document)
     return yaml_tree.parse(text, document)
 
 
 def _entries(root: Node) -> Iterator[Entry]:
+    """The document's entries, read as a Consul export, as an output of etcdctl, or else as nested maps and lists."""
     if isinstance(root, Scalar):
         raise FileError(root.line, "the file must be a map in JSON or YAML, with lines such as `key: value`")
     if isinstance(root, Items) and dumps.lists_keys(root):

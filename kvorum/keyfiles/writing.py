@@ -84,6 +84,8 @@ def _yaml_value(value: bytes) -> str:
         return _yaml_line(text)
     if text.strip() and text.replace("\n", "").replace("\t", "").isprintable():
         return _yaml_block(text)
+    # A quoted string with one line for each of the value's. Each ends with \n and an escaped line break. A leading
+    # space is escaped, because YAML would drop it as indentation.
     lines = [re.sub("^ ", r"\\ ", _escaped(line)) for line in text.split("\n")]
     return '"' + "\\n\\\n  ".join(lines) + '"'
 
@@ -99,6 +101,11 @@ def _escaped(text: str) -> str:
 
 
 def _yaml_block(text: str) -> str:
+    """Format a text of several lines as a literal block (`|`).
+
+    The header gives the indentation if the text begins with white space, from which YAML would infer a wrong one. Its
+    chomping indicator keeps the final line breaks: "+" for several, none for one, and "-" if there is none.
+    """
     indentation = "2" if text[0] in " \t\n" else ""
     if text.endswith("\n\n"):
         chomping = "+"

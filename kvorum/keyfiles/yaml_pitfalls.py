@@ -39,9 +39,10 @@ class Pitfalls:
     def check_scalar(self, event: Any, *, is_key: bool) -> None:
         """Check a scalar for text that YAML drops or misreads: a leading |, >, !, # or &, or a character like a space.
 
-        An anchor (&) is only noted here. finish() reports it if no alias has used it.
+        With `is_key`, the scalar is a map's key, where such characters are treated more strictly. An anchor (&) is only
+        noted here. finish() reports it if no alias has used it.
         """
-        if event.style:
+        if event.style:  # a quoted string or a block
             if event.style in "|>" and not event.value:
                 self._warn(event, f"{event.style} begins a block without lines, so the value is empty. {_QUOTE}")
             return
@@ -56,6 +57,7 @@ class Pitfalls:
 
     def check_pair_in_braces(self, key: Any, name: str | bytes, value: Any) -> None:
         """Refuse a key without a colon inside braces. YAML reads `{host}` and `{a:1}` as keys with empty values."""
+        # Only a value that is missing altogether is suspect. A colon after the key shows that this is intended.
         if not isinstance(value, yaml.ScalarEvent) or value.value or value.style or value.tag or value.anchor:
             return
         if not self._after(key.end_mark).lstrip().startswith(":"):
@@ -104,6 +106,7 @@ class Pitfalls:
             return
         mark = event.start_mark
         begins_line = not self._lines[mark.line][: mark.column].strip(" -")
+        # With a real space, "- x" or "key: x" would be a list element or a pair. With this character it is plain text.
         hides_level = begins_line and _AS_SEPARATOR.match(event.value)
         is_mistake = bool(hides_level or (is_key and _AT_EDGE.search(event.value)))
         if is_mistake or is_key or _BESIDE_SYNTAX.search(event.value):

@@ -39,6 +39,8 @@ def parse(text: str, number: int | None) -> Document:
         line = text.count("\n", 0, forbidden.start()) + 1
         escape = f"\\u{ord(forbidden[0]):04x}"
         raise FileError(line, f"YAML cannot have the character {escape}; write that escape within double quotes")
+    # An export begins with YAML_HEAD, and is truncated if it lacks YAML_END. Of several concatenated exports, the last
+    # is checked.
     is_export = re.search(f"^{re.escape(tree.YAML_HEAD[:30])}", text[:1000], re.MULTILINE) is not None
     last_export = text.rpartition(f"\n{tree.YAML_HEAD[:30]}")[2]
     if is_export and not re.search(rf"^{tree.YAML_END}[ \t]*$", last_export, re.MULTILINE):
@@ -67,6 +69,7 @@ def _without_stray_tabs(text: str) -> str:
     for token in yaml.scan(emptied, _LOADER):
         if isinstance(token, yaml.ScalarToken) and token.style in ("|", ">"):
             block = range(token.start_mark.line + 1, token.end_mark.line)
+            # The block's own indentation, which YAML strips. A tab after that many spaces is content.
             width = _indentation("\n".join(lines[index] for index in block)) - _indentation(token.value)
             for index in block:
                 if original_lines[index].startswith(" " * max(width, 1)):
@@ -85,6 +88,7 @@ def _file_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
     line = error.problem_mark.line + 1 if error.problem_mark else 0
     context = f" ({error.context} from line {error.context_mark.line + 1})" if error.context_mark else ""
     lines = text.split("\n")
+    # An error at the end of the text is reported in the last line, not after its line break.
     line = min(line, len(lines) - 1)
     hint = ". Indent with spaces, not tabs" if line and re.match(r" *\t", lines[line - 1]) else ""
     for mark in error.context_mark, error.problem_mark:
@@ -127,6 +131,10 @@ class _Parser:
         return Document(root, self._pitfalls.finish()), first_lines
 
     def _node(self, event: Any, depth: int, *, is_key: bool = False) -> Node:
+        """Build the node that begins with `event`, and consume its other events.
+
+        If the node has an anchor, it is remembered with its size, which each alias counts towards ALIASED_NODES_MAX.
+        """
         line = event.start_mark.line + 1
         self._limits.add_node(line, depth)
         if isinstance(event, yaml.AliasEvent):
@@ -141,6 +149,7 @@ class _Parser:
             raise FileError(line, problem, repr(event.tag))
         elif isinstance(event, yaml.ScalarEvent):
             self._pitfalls.check_scalar(event, is_key=is_key)
+            # The tag !!str has the same effect as quotes.
             node = Scalar(line, event.value, not event.style and event.tag != f"{_STANDARD}str")
         elif isinstance(event, yaml.MappingStartEvent):
             node = self._map(line, depth, in_braces=bool(event.flow_style))
@@ -166,6 +175,7 @@ class _Parser:
         return node
 
     def _map(self, line: int, depth: int, *, in_braces: bool) -> Map:
+        """Build a map from the events up to its end, and merge in the maps that its `<<` keys name."""
         node = Map(line, [])
         merges: list[Map] = []
         for event in self._until(yaml.MappingEndEvent):

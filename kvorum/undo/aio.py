@@ -26,7 +26,10 @@ class Plan(BasePlan):
         self._client = client
 
     async def apply(self, *, skip_conflicts: bool = False, progress: Progress | None = None) -> None:
-        """Make the writes, as kvorum.undo.Plan.apply() does. A cancellation waits for the transaction in flight."""
+        """Make the writes, as kvorum.undo.Plan.apply() does. A cancellation waits for the transaction in flight.
+
+        With `skip_conflicts`, keys that others have changed are left as they are, instead of raising Conflict.
+        """
         await run(self._client, self._apply(skip_conflicts, progress))
 
 

@@ -94,10 +94,10 @@ class Applier:
         yield from self.settle()
         yield from self.check()
         yield from self._discount_lost_writes()
-        after = 0
+        after = 0  # the ID of the last row that this run has written
         done = file.count(WRITTEN)
         last = file.last_unwritten()
-        check_due = False
+        check_due = False  # whether a transaction has been written since the last check
         total = done + file.count(UNWRITTEN)
         while batch := self._next_batch(after):
             if progress is not None:
@@ -135,6 +135,7 @@ class Applier:
         somebody else has changed are now skipped. Unless conflicts are skipped, such a key raises Conflict.
         """
         file = self._file
+        # If an earlier attempt is pending, it may have taken effect. So settle() is asked before the rows are changed.
         repeated = self._head.pending is not None
         if any(row.attached for row in batch):
             yield from self._ends.update()
@@ -152,6 +153,7 @@ class Applier:
             if repeated and (yield from self.settle()):
                 return True
             file.update(pending=None)
+            # The error does not say which lease has ended. The next attempt detaches or skips the rows of those found.
             for lease in {row.attached for row in batch} - {0}:
                 if (yield from leases.granted_ttl(lease)) is None:
                     self._ends.found.add(lease)
@@ -162,7 +164,7 @@ class Applier:
                 raise UndoError(f"cannot write {name(batch[0].key)}: {error.text}") from error
             self._limits = self._limits._replace(operations=len(batch) // 2)  # this member has lower limits
             return False
-        except (errors.Refused, errors.Unavailable):
+        except (errors.Refused, errors.Unavailable):  # this attempt had no effect, but an earlier one may have had
             if not repeated:
                 file.update(pending=None)
             raise
@@ -172,6 +174,7 @@ class Applier:
             return True
         if repeated and (yield from self.settle()):
             return True
+        # A comparison has failed: find the keys that somebody else has changed.
         file.update(pending=None)
         found = yield from batches.read(batch, 0)
         changed = [(row, kv) for row, kv in zip(batch, found, strict=True) if kv.mod_revision != row.mod_revision]
@@ -212,7 +215,7 @@ class Applier:
                 return
             try:
                 conflict = yield from self._first_conflict(self._seen)
-            except errors.Compacted:
+            except errors.Compacted:  # check again at a newer revision
                 continue
             if conflict is None:
                 self._checked = self._seen
@@ -223,7 +226,8 @@ class Applier:
     def _discount_lost_writes(self) -> Steps[None]:
         """Mark a written row as skipped if somebody has changed its key since, or its lease has ended.
 
-        Unless conflicts are skipped, a changed key raises Conflict instead.
+        Unless conflicts are skipped, a changed key raises Conflict instead. If they are, a key that was only written
+        again with the planned value and lease still counts as written.
         """
         written = self._file.rows(WRITTEN)
         while rows := list(islice(written, LOOKUP_KEYS)):
@@ -269,7 +273,7 @@ class Applier:
         whole_range = Stream(self._start, self._end, revision, keys_only=True).page
         merge = Merge(expected, only_planned if self._only_planned else whole_range)
         absent = pb.KeyValue()
-        expired = 0
+        expired = 0  # the lease that was last found ended, which saves a request for each of its further keys
         while pairs := (yield from merge.page()):
             for key, planned, found in pairs:
                 old, new = planned or absent, found or absent
@@ -320,10 +324,11 @@ class Applier:
         the batch only deletes and all its keys are gone, the newest revision stands in for one that cannot be found.
         """
         assert self._head.pending is not None
-        before = self._head.pending[2]
+        before = self._head.pending[2]  # a revision from before the transaction was sent
         found = yield from batches.read(batch, 0)
         now = (yield from newest(self._start)).revision
         pairs = list(zip(batch, found, strict=True))
+        # It has not taken effect if nothing was written since, or if one of its existing keys is still unchanged.
         if now == before or any(row.mod_revision and row.mod_revision == kv.mod_revision for row, kv in pairs):
             return 0
         puts = [(row, kv) for row, kv in pairs if row.action != "delete"]

@@ -1,6 +1,6 @@
 """Reads a past state from an archive or a snapshot file. The backups' methods block.
 
-A history is one timeline of revisions. Each restore of a cluster begins a new one, which can reuse revision numbers,
+A history is one sequence of revisions. Each restore of a cluster begins a new one, which can reuse revision numbers,
 so an archive can have several. The cluster's change feed reports the ID of its present history.
 
 Private (docs/reference/python.md).
@@ -132,6 +132,7 @@ class ArchiveBackup:
 
         with self._opened() as archive:
             catalogue = archive.catalogue()
+            # Choose the running cluster's history if the archive has it and --history allows it.
             own = [each for each in catalogue.histories if live and each.id == int.from_bytes(live)]
             own = list(filter(self._choice.allows, own))
             history = own[-1] if own else point.choose(archive, self._choice, self._warn)

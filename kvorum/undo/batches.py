@@ -56,12 +56,14 @@ def transaction(rows: list[Row], values: list[bytes]) -> api.Request[pb.TxnRespo
 def request_bytes(key: bytes, value: bytes | None, mod_revision: int, lease: int) -> int:
     """The bytes that a write and its comparison add to a transaction. A `value` of None means a deletion."""
     key_field = _field_bytes(len(key))
+    # A comparison has its target (2 bytes), the key, and a tag with the mod revision.
     compare = 2 + key_field + 1 + _varint_bytes(mod_revision)
     operation = key_field
     if value:
         operation += _field_bytes(len(value))
     if lease and value is not None:
         operation += 1 + _varint_bytes(lease % 2**64)
+    # The put or deletion is wrapped twice: in a RequestOp, and that in the transaction's list.
     return _field_bytes(compare) + _field_bytes(_field_bytes(operation))
 
 
@@ -111,6 +113,7 @@ def operations_max(key: bytes, wanted: int) -> Steps[int]:
             fits = size
         except (errors.TooManyOps, errors.RequestTooLarge):
             too_many = size
+        # Double the size until one is refused, and then bisect.
         size = min(2 * fits, wanted) if too_many > wanted else (fits + too_many) // 2
     return fits
 
@@ -120,6 +123,7 @@ def accepts(key: bytes, size: int) -> Steps[bool]:
 
     The limit applies only to writes, so this pads the deletion of `key`, in a branch that does not run.
     """
+    # The tags and lengths of the three nested fields around the key: operation, deletion and key.
     framing = 3 * (1 + _varint_bytes(size))
     try:
         yield api.transaction(failure=[txn.delete(key.ljust(size - framing, b"\0"))])

@@ -62,6 +62,7 @@ class DeletionPlan(Plan):
             Head(header.cluster_id, keys.encode(), 0, header.revision, detach=False, source="", verified=True)
         )
         yield from self._find_limits(keys.start, (yield from self._request_bytes()))
+        # One range deletion suffices, unless apply() finds otherwise.
         self.transactions = min(count, 1)
 
     def _fits_cluster(self) -> Steps[bool]:
@@ -80,6 +81,8 @@ class DeletionPlan(Plan):
 
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
         """Try to delete the whole range in one transaction, and then apply what remains like any other plan."""
+        # A single key needs no range deletion, unless rewrites are accepted. Nor is it tried once the plan has begun to
+        # write.
         needs_range = self.remaining > 1 or self.accepts_rewrites
         if needs_range and not (skip_conflicts or self._is_too_large or self.last_revision or self.in_doubt):
             if not self.accepts_rewrites:

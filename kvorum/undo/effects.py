@@ -17,6 +17,7 @@ from kvorum.undo.results import Difference, UndoError
 
 __all__: list[str] = []
 
+# Merges a change into its key's row. `excluded` is the new change, and the plain columns are the effect so far.
 _ADD = """
 INSERT INTO effects VALUES (?, ?, ?, 0)
 ON CONFLICT (key) DO UPDATE SET

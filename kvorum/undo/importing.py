@@ -56,6 +56,7 @@ class Wanted:
         if self.prefix or self.prune or not self.values:
             return Selection(self.prefix)
         first, last = min(self.values), max(self.values)
+        # The common prefix of the lowest and the highest key is common to all keys.
         common = next((at for at, byte in enumerate(first) if byte != last[at]), len(first))
         return Selection(first[:common], exact=first == last)
 
@@ -95,7 +96,10 @@ class ImportPlan(Plan):
         super().__init__(client, None)
 
     def prepare(self, wanted: Wanted, *, dry_run: bool = False) -> None:
-        """Make the plan, by comparing the file with the cluster. A dry run needs no permission to write."""
+        """Make the plan, by comparing the file with the cluster. After an error, the plan is closed.
+
+        Unless `dry_run` is set, this also checks that the user may make every write.
+        """
         try:
             run(self._client, self._prepare_import(wanted, dry_run))
         except BaseException:
@@ -123,6 +127,7 @@ class ImportPlan(Plan):
 
     def _skip_changes_after(self, revision: int, known_key: bytes) -> Steps[None]:
         changed = [row for row in self._file.unwritten() if row.mod_revision > revision or row.key == known_key]
+        # A key that is missing now has been deleted since if it existed at `revision`.
         absent = self._file.rows("action = 'create'")
         try:
             while rows := list(islice(absent, _PAGE_KEYS)):
@@ -134,13 +139,16 @@ class ImportPlan(Plan):
         yield from self._check_transactions(check_writes=False)
 
     def _prepare_import(self, wanted: Wanted, dry_run: bool = False) -> Steps[None]:
-        """Make the plan, find the cluster's request limits, and check that every write fits and is permitted."""
+        """Make the plan, find the cluster's request limits, and check that every write fits.
+
+        Unless `dry_run` is set, also check that every write is permitted.
+        """
         self._guarded = wanted.guarded
         yield from self._make(wanted)
         request_bytes = yield from self._request_bytes()
         yield from self._find_limits(wanted.start, request_bytes)
         hello: pb.HelloResponse = yield api.hello()
-        if not hello.request_bytes_max:
+        if not hello.request_bytes_max:  # etcd does not report its limit
             yield from self._find_raised_limit()
         if row := self._largest_oversized():
             limit = hello.request_bytes_max or "lower"
@@ -160,6 +168,7 @@ class ImportPlan(Plan):
         Tries the size of the largest write, and then doubles the size for as long as that saves transactions.
         """
         unlimited = batches.pack(self._file.unwritten(), self._limits._replace(request_bytes=sys.maxsize))
+        # The size of the largest transaction if only the other limits applied. A higher limit would save nothing.
         useful = max((sum(row.request_bytes for row in batch) for batch in unlimited), default=0)
         while self._limits.request_bytes < useful:
             largest = self._largest_oversized()
@@ -192,6 +201,7 @@ class ImportPlan(Plan):
         raise UndoError("the cluster compacts its history faster than the range can be read: try a longer prefix")
 
     def _add_rows(self, wanted: Wanted, revision: int) -> Steps[None]:
+        """Add a row to the plan for each key of the file, and with `prune` for each other stored key at `revision`."""
         if not wanted.values and not wanted.prune:
             return
         merge = Merge(wanted.pages(), _present(wanted, revision))
@@ -200,7 +210,7 @@ class ImportPlan(Plan):
             rows = []
             values = []
             for pair in pairs:
-                if pair.old is None and not wanted.prune:
+                if pair.old is None and not wanted.prune:  # a stored key that the file lacks
                     continue
                 count += 1
                 row = _row(count, pair, wanted)
@@ -216,7 +226,7 @@ def _present(wanted: Wanted, revision: int) -> Pages:
     One range is the fastest to read. If the user may not read the keys between the file's, each key is looked up.
     """
     stream = Stream(wanted.guarded.start, wanted.guarded.end, revision)
-    unread: Iterator[bytes] | None = None
+    unread: Iterator[bytes] | None = None  # the keys that remain to be looked up, once the range has been denied
 
     def page() -> Steps[Iterable[pb.KeyValue] | None]:
         nonlocal unread

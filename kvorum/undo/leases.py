@@ -56,7 +56,7 @@ class Ends:
                 position = response.position
                 more = response.more
             self._position = position
-        except errors.ChangesDropped:
+        except errors.ChangesDropped:  # the ends up to now cannot be read any more, but later ones can
             self._position = now
         except (errors.PermissionDenied, errors.ChangesUnsupported):
             self._available = False
@@ -108,4 +108,5 @@ def is_named_after(key: bytes, lease: int) -> bool:
 
     Clients write a negative ID with or without a sign.
     """
+    # The key's last segment is the ID in hexadecimal, perhaps with leading zeros, and with a suffix after a separator.
     return re.search(rb"(?:^|/)0*(?:%x|%x)(?:[^0-9a-z/][^/]*)?\Z" % (lease, lease % 2**64), key) is not None

@@ -39,6 +39,8 @@ def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]
                 for kv in kvs:
                     is_kept = kv.key in wanted.values or kv.key in wanted.spared
                     is_owned = kv.lease and not wanted.overwrite_live
+                    # The stream can also have keys between the lists, so the key must be before the end of the last
+                    # list that starts at or before it.
                     if not (is_kept or is_owned) and kv.key < ranges[bisect_right(starts, kv.key) - 1][1]:
                         on_key(kv.key)
         except errors.PermissionDenied:
@@ -48,7 +50,7 @@ def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]
     whole = Stream(starts[0], ranges[-1][1], 0, keys_only=True)
     if not (yield from visit(whole)):
         for start, end in ranges:
-            if whole.start < end:
+            if whole.start < end:  # the keys before whole.start were visited before the denial
                 yield from visit(Stream(max(start, whole.start), end, 0, keys_only=True))
 
 

@@ -33,6 +33,8 @@ def better_prefixes(prefix: bytes, keys: Collection[bytes], pruned: Iterable[byt
     with a slash, any punctuation counts. The result is empty if nothing matches.
     """
     boundaries = _BESIDE_SLASH if prefix.endswith(b"/") else _BESIDE_PUNCTUATION
+    # Split each pruned key at each boundary. If the rest is a key of the file, the start gets a vote as the prefix.
+    # `lengths` rules out most splits before a key is built.
     lengths = {len(key) - len(prefix) for key in keys} - {0}
     matches: Counter[bytes] = Counter()
     for key in pruned:
@@ -56,6 +58,7 @@ def source_prefix(prefix: bytes, keys: Collection[bytes], pruned: Iterable[bytes
     """
     first = min(keys).removeprefix(prefix)
     last = max(keys).removeprefix(prefix)
+    # The folders that contain the file's lowest and highest key, and so all its keys.
     folders = list(filter(last.startswith, (first[: slash.end()] for slash in re.finditer(b"/", first))))
     for key in pruned:
         for folder in folders:

@@ -50,12 +50,13 @@ def revision_at(seconds: float, flag: str, warn: Callable[[str], None], *, has_a
         if error.text.startswith(errors.Unimplemented.text):
             raise UnknownTime(f"this member's release does not record the times of revisions: {advice}") from None
         raise UnknownTime(f"cannot look up the revision of a time ({error.text}): {advice}") from None
+    # The cluster has read its clock between `sent` and now, so only a reading outside that span shows a skew.
     ahead = found.now_ms / 1000 - time.time()
     behind = sent - found.now_ms / 1000
     if found.now_ms and max(ahead, behind) > SKEW_SECONDS:
         skew = f"{durations.show(max(ahead, behind))} {'ahead of' if ahead > 0 else 'behind'}"
         warn(f"the cluster's clock is {skew} this machine's, and the times of its revisions may be wrong by as much")
-    if found.latest_revision:
+    if found.latest_revision:  # set only if the cluster can give no more than bounds
         first = f"revision {found.earliest_revision}" if found.earliest_revision else "an unknown revision"
         raise UndoError(
             f"the time is uncertain, because a clock was wrong: it is between {first} and revision "

@@ -162,6 +162,7 @@ class BasePlan:
                 yield from self._check_resumable(target, revision)
                 self.resumed = True
             elif target.reverted:
+                # A plan for chosen revisions guards only its own keys, and covers only what the user may read.
                 parts = yield from readable.parts_of(target.keys)
                 self._guard_only_planned(parts[0].start)
                 self._selects_nothing = not (yield from reverting.make(file, target, parts, request_bytes))
@@ -171,6 +172,7 @@ class BasePlan:
             else:
                 yield from planning.make(file, target, revision, request_bytes, use_backup=use_backup)
             yield from self._find_limits(self._guarded.start, request_bytes)
+            # A resumed plan of release 0.2.0 does not skip the keys of live leases yet.
             if self._head.overwrite_live is None and not target.overwrite_live:
                 yield from planning.spare_owners(file, self._limits)
             yield from self._check_transactions(check_writes=check_writes)
@@ -199,9 +201,10 @@ class BasePlan:
     def _check_resumable(self, target: Target, revision: int) -> Steps[None]:
         """Raise UndoError unless the state file's unfinished plan is for this cluster and this target."""
         head = self._head
-        if not head.revision:
+        if not head.revision:  # the plan of an import has no target revision
             raise UndoError(f"{self._file.path} has an unfinished import. To discard it, give --restart")
         header = yield from newest(self._guarded.start)
+        # A plan of release 0.2.0 has not recorded this option, so it matches either value.
         overwrite = target.overwrite_live if head.overwrite_live is None else head.overwrite_live
         if (head.cluster_id, head.prefix) != (header.cluster_id, target.encode()):
             problem = "of another cluster or prefix"
@@ -250,6 +253,7 @@ class BasePlan:
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
         if not skip_conflicts:
             self._refuse_known_conflicts()
+        # A resumed plan runs even if no write remains, to check that its earlier writes are still there.
         if not self._finished and (self.remaining or self.resumed):
             if not self._head.started:
                 self._file.update(started=True)
@@ -291,9 +295,12 @@ class BasePlan:
     def _unaccounted_key(self) -> bytes | None:
         """A key that the plan may have written at an unknown revision, or None.
 
+        That is a key of the transaction whose outcome is unknown, or a deleted key whose revision was not recorded.
         Reverting `written_revisions` would not take that write back.
         """
         first, last, _ = self._head.pending or (0, 0, 0)
+        # Of the rows that are done at an unknown revision, only deletions count: a put's row keeps the revision as its
+        # mod revision, which `written_revisions` uses.
         deleted = f"done = {UNKNOWN_REVISION} AND action = 'delete'"
         pending = f"id BETWEEN {first} AND {last} AND {UNWRITTEN}"
         return next((row.key for row in self._file.rows(f"({deleted} OR {pending})")), None)

@@ -138,6 +138,7 @@ class PlanFile:
                 raise
 
     def _load(self) -> None:
+        """Lock the file until it is closed, create the tables if it is new, and read the head if there is one."""
         db = self._db
         db.executescript("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT;")
         kind = [db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("application_id", "user_version")]
@@ -180,7 +181,7 @@ class PlanFile:
 
         A failure rolls those back too.
         """
-        self.head = self._saved_head
+        self.head = self._saved_head  # the head that matches the file if the commit fails
         with self._errors(), self._db:
             self._db.execute("REPLACE INTO head (rowid, json) VALUES (1, ?)", (json.dumps(vars(head)),))
             self._db.executemany("REPLACE INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)

@@ -41,9 +41,9 @@ class Target:
     backup: Backup | None
     overwrite_live: bool = False
     only_backup: bool = False
-    """Whether the target must be read from the backup, because the user has chosen one of its timelines (--history).
+    """Whether the target must be read from the backup, because the user has chosen one of its histories (--history).
 
-    The cluster's revisions and times may mean something else in that timeline.
+    Each restore begins a new history, in which the cluster's revisions and times may mean something else.
     """
     reverted: Revisions | None = None
     """The revisions to take back, if only chosen ones are. `revision` then is the one before the first of them."""
@@ -59,7 +59,7 @@ class Target:
 def revision_of(target: Target) -> Steps[tuple[int, bool]]:
     """The target's revision, and whether its keys must be read from the backup even if the cluster has that revision.
 
-    They must if the user has chosen a timeline of the backup, or if only the backup knows the target's time.
+    They must if the user has chosen a history of the backup, or if only the backup knows the target's time.
     """
     if target.time is None:
         assert target.revision is not None
@@ -77,6 +77,7 @@ def revision_of(target: Target) -> Steps[tuple[int, bool]]:
                     "cluster, give its archive (--archive)"
                 ) from None
             raise
+    # Let the backup find the time's revision. Only that number is needed, so the range is a single key.
     with ExitStack() as stack:
         return (yield from open_backup(stack, target, b"\0", b"\0\0", None)).revision, True
 
@@ -93,12 +94,12 @@ def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int, 
     """Replace the content of `file` with a plan that puts the target's keys back to `revision`.
 
     The old keys come from the cluster, or from the backup if the revision is compacted. With `use_backup` they always
-    come from the backup. A target time is then looked up in it again, because several of its timelines can have the
+    come from the backup. A target time is then looked up in it again, because several of its histories can have the
     same revision number.
     """
     start, end = target.keys.range
     state: State | None = None
-    at = target.revision if use_backup else revision
+    at = target.revision if use_backup else revision  # None opens the backup at the target's time
     with ExitStack() as stack:
         for _ in range(ATTEMPTS):
             header = yield from newest(start, revision)
@@ -164,8 +165,8 @@ class Planner:
         self._request_bytes_max = request_bytes_max
         self._source = target.backup.location if target.backup and state else ""
         self._verified = state is None
-        self._ended: dict[int, bool] = {}
-        self._regranted: dict[int, bool] | None = None
+        self._ended: dict[int, bool] = {}  # the cache of _has_ended()
+        self._regranted: dict[int, bool] | None = None  # whether each existing lease has reused an ID; read when needed
 
     def run(self, at: int | None) -> Steps[None]:
         """Compare the range at the target revision with the range now, and write the plan to the file.
@@ -224,6 +225,7 @@ class Planner:
         else:
             row = row._replace(action="update" if new else "create", lease=old.lease)
             if old.lease and (yield from self._has_ended(old.lease)):
+                # The key already is as a detaching write would leave it.
                 if self._target.detach and new and (new.value, new.lease) == (old.value, 0):
                     return row._replace(action=UNCHANGED)
                 row = leases.without_lease(row, self._target.detach)
@@ -237,6 +239,7 @@ class Planner:
     def _has_ended(self, lease: int) -> Steps[bool]:
         """Whether a lease of the target revision has ended, even if its ID has been granted again. Cached."""
         if lease not in self._ended:
+            # A lease in `_regranted` exists, so its TTL is needed only for the comparison with a backup.
             if self._state is None and self._regranted and lease in self._regranted:
                 return self._regranted[lease]
             if len(self._ended) >= _LEASES_MAX:
@@ -244,6 +247,7 @@ class Planner:
             ttl = yield from leases.granted_ttl(lease)
             if ttl is not None and self._regranted is None:
                 self._regranted = yield from leases.ended_since(self._revision)
+            # A granted TTL other than that in the backup also shows that the ID belongs to a new lease.
             former_ttl = self._state.lease_ttl(lease) if self._state else None
             is_regranted = (self._regranted or {}).get(lease, False)
             self._ended[lease] = ttl is None or is_regranted or former_ttl not in (None, ttl)
@@ -266,8 +270,7 @@ class Planner:
             yield from self._verify_backup(self._state, self._revision)
 
     def _compare_with_backup(self, pair: Difference) -> None:
-        """Compare a key of the backup (`pair.old`) with the present one. Raises UndoError if they contradict each
-        other.
+        """Raise UndoError if a key of the backup (`pair.old`) contradicts the present key.
 
         A key that already existed at the target revision must be in the backup, and equal if it has not changed since.
         One such key marks the backup as verified, and newer keys show nothing. Unlike a comparison of cluster IDs, this

@@ -52,6 +52,7 @@ def _parts_below(prefix: bytes) -> Steps[list[Selection]]:
     while True:
         page = yield api.Request(Method.USAGE, request.SerializeToString(), pb.UsageResponse.FromString, True, None)
         for child in page.children:
+            # The last part can have been widened to a prefix that includes this child.
             is_covered = parts and not parts[-1].exact and child.name.startswith(parts[-1].key)
             if child.name != previous and not is_covered:
                 parts += yield from _parts_around(child.name, prefix)

@@ -35,11 +35,13 @@ class Stream:
         self._parts: NextPart | None = None
 
     def page(self) -> Steps[Iterable[pb.KeyValue] | None]:
+        """The next keys, which can be none, or None after the last."""
         while True:
             reopened = self._parts is None
             if self._parts is None:
                 if self.start == self._end != b"\0":  # nothing is left, and no permission covers an empty range
                     return None
+                # A range of one key is requested as that key, without an end.
                 end = None if self._end == self.start + b"\0" else self._end
                 request = txn.range_request(self.start, end, revision=self._revision, keys_only=self._keys_only)
                 self._parts = NextPart(api.stream(request))
@@ -48,7 +50,7 @@ class Stream:
             try:
                 part: pb.RangeResponse | None = yield parts
             except (errors.Unavailable, errors.Ambiguous):
-                if reopened:
+                if reopened:  # a new stream has failed before its first part
                     raise
                 continue
             self._parts = parts
@@ -60,7 +62,11 @@ class Stream:
 
 
 def look_up(keys: Sequence[bytes], revision: int, *, keys_only: bool = False) -> Steps[list[pb.KeyValue | None]]:
-    """Read these keys at a revision. A missing key is None. No permission is needed for the keys between them."""
+    """Read these keys at a revision, or at the newest for 0. A missing key is None. `keys_only` omits the values.
+
+    No permission is needed for the keys between them. If the cluster refuses a transaction as too large, the keys are
+    read in smaller ones.
+    """
     found: list[pb.KeyValue | None] = []
     count = LOOKUP_KEYS
     while some := keys[len(found) : len(found) + count]:
@@ -93,12 +99,13 @@ class Merge:
                 else:
                     queue.extend(kvs)
         old, new = self._queues
-        if not old or not new:
+        if not old or not new:  # a source has ended, so the other's keys have no partner
             pairs = [Difference(kv.key, kv, None) for kv in old] + [Difference(kv.key, None, kv) for kv in new]
             old.clear()
             new.clear()
             return pairs
         pairs = []
+        # Stop when a queue is empty: its source's next page can have partners for the other queue's keys.
         while old and new:
             left = old[0].key
             right = new[0].key

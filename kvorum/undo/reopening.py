@@ -31,11 +31,15 @@ def reopen(unfinished: PlanFile, revert: PlanFile, reverted: Revisions) -> Steps
     """
     head = unfinished.head
     assert head is not None
+    # The pending transaction is affected if it was sent before the last reverted revision, and so can be among the
+    # reverted ones, or if earlier rows will become unwritten (see the header).
     if head.pending is not None and (head.pending[2] < reverted.last or _has_written(unfinished, reverted)):
         readable = Guarded(next(unfinished.rows()).key, b"")
         yield from Applier(unfinished, batches.Limits(1, 0), False, readable).settle()
     rows = []
     for row, put_back in _common_keys(unfinished.rows(WRITTEN), revert.rows(WRITTEN)):
+        # A row is written again if its revision was reverted. The exceptions are a key that now has a lease, if the
+        # plan spares live leases, and a deleted key that the revert has deleted too.
         is_taken_back = max(row.done, row.mod_revision) in reverted
         is_owned = put_back.attached and not head.overwrite_live
         is_still_deleted = row.action == "delete" == put_back.action

@@ -67,7 +67,7 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
                     seen: set[int] = set()
                     for part in parts:
                         seen |= yield from _replay(found, part, Revisions(rest))
-                    if parts != [target.keys]:
+                    if parts != [target.keys]:  # the user may read only some of the keys
                         _refuse_hidden(chosen, seen)
                 yield from _add_rows(file, planner, iter(found), chosen, header.revision)
             except errors.Compacted:
@@ -138,7 +138,7 @@ def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int
         if not keys.exact:
             options["range_end"] = end
         response = yield WatchOnce(start, monotonic() + seconds, options, requests_progress=True)
-        if response is None:
+        if response is None:  # a timeout: the read raises if the cluster is unreachable
             yield from newest(start)
             seconds *= 2
             continue
@@ -161,6 +161,7 @@ def _refuse_hidden(chosen: Revisions, seen: set[int]) -> None:
 
 
 def _change(event: pb.Event) -> Difference:
+    """The key of a watch event, with its states before and after it. Raises Compacted if the former is lost."""
     new = None if event.type == pb.Event.DELETE else event.kv
     if event.HasField("prev_kv"):
         return Difference(event.kv.key, event.prev_kv, new)
@@ -205,6 +206,7 @@ def _add_rows(
             count += 1
             before = None if effect.before is None else pb.KeyValue.FromString(effect.before)
             row = yield from planner.row(count, Difference(effect.key, before, present))
+            # A later change is no conflict if the key is already as before, or is skipped anyway for its ended lease.
             has_changed = content(present) != effect.after and row.action not in (UNCHANGED, "lease-ended")
             if effect.is_mixed or has_changed or (effect.key in repeated and row.action in WRITES):
                 row = row._replace(action="conflict")

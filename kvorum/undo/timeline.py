@@ -95,10 +95,11 @@ class Timeline:
             except errors.Compacted as error:
                 if error.compact_revision <= first:
                     raise
+                # Repeat the window without its compacted revisions.
                 self.compact_revision = error.compact_revision
                 continue
             yield from self._with_times(kept[::-1])
-            if not is_whole:
+            if not is_whole:  # the next window is narrower, and reads the dropped revisions again
                 first = kept[0].number
                 width = last - first + 1
             elif 4 * sum(revision.size for revision in kept) < KEPT_BYTES:
@@ -143,6 +144,7 @@ class Timeline:
             responses.cancel()
 
     def _revision_of(self, number: int, events: Iterator[pb.Event]) -> Revision:
+        """Build the Revision from its events, cut to the limits. The events beyond the limit are only counted."""
         listed = []
         size = 0
         for event in islice(events, self._changes_max):
