@@ -49,7 +49,7 @@ def _connection_flags() -> list[str]:
         value = given[name]
         if name == "endpoints":
             value = ",".join(value)
-        elif name == "user" and "password" not in given:
+        elif name == "user" and "password" not in given:  # with --password, a colon is part of the name
             value = value.partition(":")[0]
         elif name == "auth_jwt_token":
             value = "TOKEN"

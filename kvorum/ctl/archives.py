@@ -66,7 +66,10 @@ class Sources(NamedTuple):
     client: Client | None
     backup: ArchiveBackup | None
     live: bytes = b""
-    """The ID of the running cluster's timeline, which selects the same timeline in the archive. Empty if unknown."""
+    """The ID of the running cluster's history (its revisions since the last restore), or empty if that is unknown.
+
+    It selects the same history in the archive.
+    """
 
 
 @contextmanager

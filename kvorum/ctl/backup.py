@@ -81,6 +81,7 @@ def run(
             except (OSError, ValueError) as error:
                 raise Failure(Exit.BAD_ARGS, str(error)) from None
         connector = Connector(partial(_working_client, settings), settings.dial_timeout, lambda: bool(signals))
+        # A directory can share its disk with a member, whose space the archive must leave free.
         space = None
         if not is_bucket(location):
             space = MemberSpace(Path(location), settings.endpoints, partial(_asking, settings, connector))

@@ -1,4 +1,8 @@
-"""The `backup list` command."""
+"""The `backup list` command, which prints one line for each chain of an archive.
+
+A chain is a snapshot and the changes that follow it without a gap. A history, which --help calls a timeline, is the
+life of one cluster between two restores. Histories conflict if they overlap in time, as after a restore drill.
+"""
 
 from __future__ import annotations
 
@@ -32,6 +36,7 @@ def list_chains(settings: Settings, location: str) -> None:
     elif catalogue.chains:
         header = ["history", "cluster id", "revisions", "from", "to", "snapshot", "changes", "state"]
         print(go_format.table(header, [_row(catalogue, chain) for chain in catalogue.chains]).rstrip("\n"))
+        # If the newest history has a conflict, there is no single newest point.
         if not choice.is_contested(catalogue):
             end = catalogue.chains[-1].end
             print(f"Newest restorable point: revision {end.revision} at {_time(end.time)}, {_age(end.time)} s ago")

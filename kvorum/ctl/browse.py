@@ -100,6 +100,7 @@ def du(settings: Settings, prefix: bytes, separator: bytes, limit: int, largest:
         else:
             out.row(_USAGE_HEADER, _usage_line(child, out.text(child.name)))
 
+    # With --limit 0, the children are printed as they arrive, so there is no bar if they go to the terminal.
     with settings.connected() as client, _bar(shown=bool(limit) or not sys.stdout.isatty()) as update:
         found = client.du(
             prefix,
@@ -140,6 +141,7 @@ def _usage_json(usage: Usage) -> dict[str, object]:
 
 def _print_summary(out: PagedOutput, found: DiskUsage) -> None:
     if found.omitted:
+        # One line for all omitted children: in each numeric column, the total minus the children shown.
         columns = zip(found.total[1:], *[child[1:] for child in found.children], strict=True)
         rest = Usage(b"", *[total - sum(shown) for total, *shown in columns])
         out.row(_USAGE_HEADER, _usage_line(rest, f"({found.omitted:,} more; --limit 0 shows all)"))

@@ -177,6 +177,7 @@ def move_leader(settings: Settings, words: tuple[str, ...]) -> None:
         target = member_id(client, words[0])
         own = client.status_response()
         leader = own.leader
+        # The request goes to the leader. Collect the addresses that may lead to it.
         found = [client.via] if leader == own.header.member_id else []
         found += addresses_of(settings, client, leader)
     if not found:

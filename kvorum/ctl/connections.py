@@ -38,6 +38,7 @@ class Connections:
                 self._prepare(client)
             return client.call(Request(method, request, bytes, True, self._seconds))
         except (errors.Unreachable, errors.DeadlineExceeded) as error:
+            # Keep only the detail after the error's general text.
             reason = error.text.partition(": ")[2] or f"no answer within {self._seconds:g} s"
             raise errors.Unreachable(reason) from None
 

@@ -52,6 +52,7 @@ def edit(settings: Settings, name: bytes) -> None:
         status = _run_editor(editor, copy)
         value = _read_copy(copy, before.value)
         if value == before.value:
+            # The editor has failed without saving. Keep the directory if it has left a file there, such as a swap file.
             if status and any(file != copy for file in copy.parent.iterdir()):
                 kept = f"The editor's own files, which may have your text, are kept in {copy.parent}"
                 raise Failure(Exit.ERROR, f"the editor ({editor}) exited with {status}. {kept}")
@@ -66,6 +67,7 @@ def edit(settings: Settings, name: bytes) -> None:
             revision = run(client, editing.save(name, value, before.mod_revision))
         except (Failure, errors.KvorumError) as error:
             doubt = " It may have been saved." if isinstance(error, errors.Ambiguous) else ""
+            # The suggested `put --ignore-lease` would fail for a key that has been deleted.
             is_gone = isinstance(error, editing.Changed) and not error.revision
             keep_lease = bool(before.lease) and not is_gone
             raise Failure(Exit.ERROR, f"{error.text}.{doubt}\n{_keep_edit(copy, value, name, keep_lease)}") from None

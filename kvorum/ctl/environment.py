@@ -77,6 +77,7 @@ def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[
             continue
         program, _, name = variable.partition("_")
         flag = "--" + name.lower().replace("_", "-")
+        # An unsupported boolean that is set to its default needs no warning.
         if flag in unsupported_flags.BOOLEANS and BOOLEANS.get(value) == unsupported_flags.BOOLEANS[flag]:
             continue
         if flag in unsupported_flags.FLAGS:

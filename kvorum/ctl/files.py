@@ -75,6 +75,7 @@ def export(
     if argument is not None and prefix is not None:
         raise click.UsageError("give one prefix. To write a file, redirect the output: > FILE")
     prefix = argument or prefix or b""
+    # -w json and -w yaml also choose the format, unless --format is given.
     if settings.write_out in FORMATS and not is_given("format"):
         format = settings.write_out
     elif settings.write_out != format:
@@ -174,6 +175,7 @@ def import_keys(
             plan.prepare(wanted, dry_run=dry_run)
         if prune and not force:
             prune_check.refuse_mistake(client, plan, wanted, has_only_lists=content.has_only_lists)
+        # For --exit-code. Taken before skip_changes(), so that the keys that it skips still count as differences.
         differs = plan.remaining or plan.withheld
         record = ConflictRecord(plan, wanted, state_file)
         if skip_conflicts and not restart:

@@ -34,6 +34,7 @@ class GoFlags(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         plain, off = _plain(ctx, self.params, args, group=isinstance(self, click.Group))
         rest = super().parse_args(ctx, plain)
+        # click has no syntax that turns a flag off, so set these to False after it has parsed the rest.
         for flag in off:
             if not flag.expose_value:
                 ctx.set_parameter_source(flag.name, ParameterSource.COMMANDLINE)
@@ -66,14 +67,15 @@ def _plain(
         if arg == "--" or (group and not arg.startswith("-")):
             groups.append([arg, *rest])
         elif isinstance(option, ListOption) and (given := [value] if equals else _next_value(ctx, name, rest)):
+            # click keeps only an option's last value, so each occurrence gets the earlier values too.
             earlier = [one[1] for one in groups if one[0] == name]
             ctx.meta[f"{LAST_LIST}{option.name}"] = [*map(str.strip, given[0].split(","))] if earlier else []
             groups.append([name, ",".join([*earlier[-1:], *given])])
         elif option is not None and not option.is_flag:
             groups.append([arg] if equals else [arg, *_next_value(ctx, name, rest)])
         elif option is None or (equals and (value not in BOOLEANS or name not in option.opts)):
-            groups.append([arg])
-        else:
+            groups.append([arg])  # an argument, an unknown option or a malformed flag: click handles it
+        else:  # a boolean flag, which replaces its earlier occurrences
             groups = [one for one in groups if options.get(one[0]) is not option]
             off = [flag for flag in off if flag is not option]
             if BOOLEANS.get(value, True):

@@ -33,7 +33,7 @@ def _quoted(char: str) -> str:
     code = ord(char)
     if code in _ESCAPES:
         return _ESCAPES[code]
-    if 0xDC80 <= code <= 0xDCFF:
+    if 0xDC80 <= code <= 0xDCFF:  # a byte that is not UTF-8, as "surrogateescape" has decoded it
         return f"\\x{code - 0xDC00:02x}"
     if char.isprintable():
         return char
@@ -52,6 +52,7 @@ def unquote(text: str) -> bytes:
 
     def escape(match: re.Match[str]) -> str:
         what = match[0][1:]
+        # \xNN and \NNN are single bytes. One above 127 becomes the surrogate that the final encode() turns into it.
         if what[0] == "x" and len(what) == 3:
             return chr(0xDC00 + int(what[1:], 16)) if int(what[1:], 16) > 127 else chr(int(what[1:], 16))
         if what[0] in "uU" and len(what) > 1:

@@ -68,6 +68,7 @@ def history(
     with archives.sources(settings, name, **archive) as (client, backup, live):
         if client is not None:
             listing.add_cluster(client, name, rev)
+        # The archive is needed only if --limit is not reached, and the cluster is absent or has compacted versions.
         if backup is not None and not listing.more and (client is None or listing.compact_revision > 1):
             listing.add_archive(backup, name, rev, live)
     listing.end(name, rev, has_archive=backup is not None)
@@ -80,6 +81,7 @@ def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int
     header = _history_line("REVISION", "TIME", "CHANGE", "VERSION", "KEY = VALUE")
     more = False
     with settings.connected() as client:
+        # One byte more than is printed shows whether a value is cut.
         timeline = Timeline(client, prefix, revision, None if full or out.json else VALUE_BYTES + 1)
         for key, one in timeline:
             if limit and out.items == limit:
@@ -106,6 +108,7 @@ def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int
 def _mention_undo(
     out: PagedOutput, archive: str | None = None, age_identities: Sequence[str] = (), history: str | None = None
 ) -> None:
+    """On a terminal, follow a non-empty list with the `undo` command for a revision, with the same archive flags."""
     if not out.items or out.json or not sys.stdout.isatty():
         return
     sources = [("archive", archive), ("history", history), *(("age-identity", file) for file in age_identities)]
@@ -128,10 +131,10 @@ class _Versions:
         self.more = False
         self.compact_revision = 0
         self._oldest = 0  # the revision that was listed last
-        self._newer_time = math.inf
+        self._newer_time = math.inf  # the time of the last listed version that has one
         self._wrong_clock = 0  # the newest revision whose time is later than a newer one's, or in the future
         self._gaps: list[tuple[int, int]] = []
-        self._archive_end = 0
+        self._archive_end = 0  # the archive's last revision, if the list begins there
 
     def add_cluster(self, client: Client, key: bytes, revision: int) -> None:
         for page in pages(client.call, browse.history_pages(key, revision, self._limit, None)):
@@ -143,10 +146,11 @@ class _Versions:
     def add_archive(self, backup: ArchiveBackup, key: bytes, revision: int, live: bytes) -> None:
         """Print the archive's versions that are older than those printed so far.
 
-        `revision` is the newest to list, or 0. `live` is the ID of the cluster's timeline, which is preferred in the
+        `revision` is the newest to list, or 0. `live` is the ID of the cluster's history, which is preferred in the
         archive. For end(), this also records where the archive begins and ends, and which revisions it lacks.
         """
         compacted = self.compact_revision  # 0 without the cluster
+        # The archive is read up to --rev or the cluster's compaction, whichever is older. 0 means to its end.
         last = min(filter(None, (revision, compacted)), default=0)
         with backup.versions(key, last, live) as found:
             end = found.spans[-1][1]
@@ -159,6 +163,8 @@ class _Versions:
                     self.more = True
                     break
                 self._print(browse.version_of(event, seconds))
+        # A span is a range of revisions that the archive has. The gaps lie between the spans, and between the archive's
+        # end and the cluster's compaction. Only those within the listed revisions are reported.
         spans = [*found.spans, (compacted, compacted)] if compacted > end else found.spans
         self._gaps = [
             (before + 1, after)
@@ -172,6 +178,7 @@ class _Versions:
         out = self._out
         self._oldest = one.revision
         if one.time is not None:
+            # Versions come newest first, so their times must not rise, nor be in the future, beyond these tolerances.
             if one.time > min(self._newer_time + BACK_MS / 1000, time.time() + SKEW_SECONDS):
                 self._wrong_clock = self._wrong_clock or one.revision
             self._newer_time = one.time

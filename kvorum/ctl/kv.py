@@ -56,6 +56,7 @@ def put_request(
         raise Failure(Exit.BAD_ARGS, "put command needs only 1 argument when 'ignore-value' is set")
     value = b""
     if not ignore_value:
+        # Without a second argument, the value is standard input, which must not be empty.
         given = words[1:] or tuple(filter(None, [read_stdin()] if words else []))
         if len(words) > 2 or not given:
             raise Failure(Exit.BAD_ARGS, "put command needs 1 argument and input from stdin or 2 arguments")
@@ -138,6 +139,10 @@ def range_request(
 
 
 def _key_range(command: str, words: tuple[bytes, ...], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
+    """The key and the range end of a request, from the arguments and flags of `get` or `del`.
+
+    An empty end selects one key, and an end of one zero byte all keys from the key on.
+    """
     if prefix and from_key:
         raise Failure(Exit.BAD_ARGS, "`--prefix` and `--from-key` cannot be set at the same time, choose one")
     if not 1 <= len(words) <= 2:

@@ -209,7 +209,7 @@ def lock(settings: Settings, ttl: int, words: tuple[str, ...]) -> None:
         try:
             with held:
                 if command:
-                    _run(held, command)
+                    _run(held, command)  # does not return
                 printer.get(client.get_response(held.key))
                 held.wait_lost()
             raise Failure(Exit.ERROR, "session expired")

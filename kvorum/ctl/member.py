@@ -211,6 +211,7 @@ def replace(settings: Settings, words: tuple[str, ...], peer_urls: str, name: st
     printer = settings.printer()
     simple = printer.format == "simple"
     with settings.connected() as client, redirect_stdout(sys.stdout if simple else sys.stderr):
+        # An interrupted run can have added the new member already. Each step is skipped if it is done.
         new = _find(client.members, urls)
         old = member_id(client, word, unless=new.id if new else None)
         if new is None:
@@ -221,7 +222,7 @@ def replace(settings: Settings, words: tuple[str, ...], peer_urls: str, name: st
         elif new.id == old or new.name not in ("", name):
             # Without this check, the member would be removed and nothing would take its place.
             raise Failure(Exit.ERROR, f"{urls[0]} belongs to member {new.id:x}, named {new.name!r}")
-        if not new.name:
+        if not new.name:  # it has not started yet
             print("Start it with these settings:")
             print(*_settings_for(name, new.id, client.member_list().members), "", sep="\n", flush=True)
         if new.is_learner:

@@ -129,6 +129,7 @@ def migrate(
     if not user:
         warn_if_given("without_auth", reason="without --user")
     try:
+        # The global --password is etcd's only if there is no global --user to which it belongs.
         login = _user(user, "" if settings.user else settings.password)
         etcd = Etcd(urls, _tls(cacert, cert, key, unverified), login, settings.dial_timeout)
     except ValueError as error:

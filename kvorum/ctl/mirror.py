@@ -98,6 +98,7 @@ def make_mirror(
     with settings.connected() as source, dest_settings.client_of(login, dest_settings.endpoints) as destination:
         mirror = Mirror(source, destination, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops)
         with mirror.reported():
+            # Without --rev, copy all keys first, and follow from the revision after the copy's.
             mirror.follow(rev or mirror.copy() + 1)
     raise Failure(Exit.ERROR, "the watch at the source has ended")
 
@@ -187,6 +188,7 @@ def transactions(revisions: Iterable[list[pb.RequestOp]], ops_max: int) -> Itera
     for operations in revisions:
         changed = {_key(one) for one in operations}
         more = sum(one.ByteSize() for one in operations)
+        # Begin a new transaction if this revision does not fit as a whole, or changes a key of the present one.
         if len(batch) + len(operations) > ops_max or size + more > TXN_BYTES_MAX or changed & keys:
             if batch:
                 yield batch

@@ -74,6 +74,8 @@ class Settings:
 
     @cached_property
     def _login(self) -> passwords.User | None:
+        """The credentials from --auth-jwt-token, or else from --user. None without either. May prompt for a
+        password."""
         if self.auth_jwt_token:
             if not re.fullmatch("[!-~]+", token := self.auth_jwt_token.strip()):
                 raise Failure(Exit.BAD_ARGS, "--auth-jwt-token has characters that no token has")
@@ -137,6 +139,11 @@ class Settings:
         )
 
     def _open(self, endpoints: list[str], login: passwords.User | None) -> Client:
+        """Create a client for exactly these endpoints.
+
+        Raises Failure if an endpoint or a key file is unusable, or if the login would go to a URL without TLS that the
+        user has not given, although the user's endpoints have TLS.
+        """
         for endpoint in endpoints:
             if login and self.protocols.is_downgrade(endpoint, self.endpoints):
                 text = f"{endpoint} has no TLS: to send it your credentials anyway, add it to --endpoints"
@@ -243,6 +250,7 @@ def global_options(*, top: bool) -> list[click.Parameter]:
         name = names[0].removeprefix("--").replace("-", "_")
         env: dict[str, Any] = {}
         if top:
+            # ETCDCTL_ENDPOINTS names etcd's client ports, so settings() reads it separately.
             env["envvar"] = environment.variables(name)[: 1 if name == "endpoints" else 2]
         return (ListOption if name == "endpoints" else click.Option)(
             [*names], default=default if top else None, expose_value=False, callback=keep, hidden=not top, **env, **more
@@ -376,6 +384,7 @@ def settings(ctx: click.Context) -> Settings:
         protocols.is_default = not own.get("endpoints")
     protocols.has_curve = bool(values["curve_server_key"])
     tls_variables = environment.meant_for_kvorumctl(os.environ, _for_tls(values))
+    # All named endpoints are native, so the variables for TLS and etcdctl's token do not apply.
     if not (protocols.is_default or protocols.requires_tls) and all(map(is_native, values["endpoints"])):
         for variable in tls_variables:
             warn(f"{variable} is ignored: {NO_TLS}")
@@ -392,6 +401,7 @@ def settings(ctx: click.Context) -> Settings:
     kept = {each.name: values[each.name] for each in fields(Settings) if each.name in values}
     kept["has_command_timeout"] = _TIMEOUT_GIVEN in ctx.meta
     chosen = Settings(**kept, protocols=protocols, _preferred=ctx.meta.get(LAST_LIST + "endpoints", []))
+    # A HOST:PORT can still turn out to be a native port. warn_of_unused_tls() then reports these variables.
     if not (protocols.is_default or protocols.has_curve):
         chosen._tls_variables = tls_variables
     ctx.call_on_close(chosen.warn_of_unused_tls)  # for the commands that do not use connected()
@@ -399,6 +409,11 @@ def settings(ctx: click.Context) -> Settings:
 
 
 def _protocols(values: dict[str, Any], given: set[str], *, needs_kvorum: bool) -> Protocols:
+    """Build the rule that chooses between the native protocol and gRPC, from the values of the global flags.
+
+    `given` names the flags on the command line: only those make TLS mandatory. With `needs_kvorum`, a server that lacks
+    kvorum's own methods is refused.
+    """
     for name in ("cert", "key", "cacert"):
         if name in given and not values[name]:  # an unset shell variable must not turn TLS off
             raise Failure(Exit.BAD_ARGS, f"empty string is passed to --{name} option")

@@ -99,6 +99,7 @@ def without_passwords(args: Sequence[str]) -> list[str]:
     before = ""
     adds_user = False
     for arg in args:
+        # The flag and its value, from either `--flag=value` or `--flag value`. `before` is the previous word.
         name, equals, value = arg.partition("=") if arg.startswith("--") else (before, "", arg)
         if name in _PASSWORDS and value:
             arg = arg.removesuffix(value) + "***"

@@ -144,6 +144,11 @@ def make_directory(path: Path) -> None:
 
 
 def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: bool, with_values: bool) -> None:
+    """Print the plan's keys and totals, as JSON or as text below `title`.
+
+    The text lists SHOWN_KEYS keys of each action, or all with `whole`, and shows values only with `with_values`. JSON
+    always has all keys and their values.
+    """
     counts = plan.counts
     if out.json:
         for change in plan.changes():
@@ -233,7 +238,10 @@ def _writes(plan: Plan) -> int:
 
 
 def revert_command(revisions: Revisions, keys: Selection, *, has_leases: bool = False) -> str:
-    """The command that takes back these revisions. `keys` include all that they have written."""
+    """The command that takes back these revisions. `keys` include all that they have written.
+
+    With `has_leases`, the command also writes keys of live leases, which an undo skips by default.
+    """
     words: list[str | bytes] = ["undo", "--revision", _revisions_argument(revisions)]
     if has_leases:
         words += ["--live-leases", "overwrite"]
@@ -310,6 +318,7 @@ def signals_as_interrupts() -> Iterator[ExitStack]:
         yield interruptible
         return
     known = [number for number in signal.Signals if number.name in ("SIGTERM", "SIGHUP")]  # Windows has no SIGHUP
+    # Leave a signal alone if it is ignored, as under nohup, or already has a handler.
     numbers = [number for number in known if signal.getsignal(number) == signal.SIG_DFL]
 
     def interrupt(number: int, _: object) -> None:
@@ -411,6 +420,7 @@ def print_result(out: Output, plan: Plan, revert: str, *, with_values: bool, **m
         for change in _exceptions(plan):
             out.record(type="exception", **change._asdict())
         _record_summary(out, plan, "result", **more)
+    # Otherwise the plan had nothing to write, which print_plan() has already said.
     elif plan.last_revision or "conflict" in plan.counts or plan.transactions:
         written = _writes(plan)
         skipped = sum(plan.counts.values()) - written

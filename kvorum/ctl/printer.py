@@ -89,6 +89,7 @@ class Printer:
         self._answer(answer, self._txn)
 
     def _answer(self, answer: Message, show: object) -> None:
+        """Print a response as JSON or protobuf. For the simple and the fields format, call `show` with it instead."""
         self.refuse("table")
         if self.format == "json":
             self._line(go_format.dumps(go_format.as_json(answer)))
@@ -178,6 +179,8 @@ class Printer:
         self._watch(shown, by_client=response is None)
 
     def _watch(self, response: pb.WatchResponse, *, by_client: bool = False) -> None:
+        """Print a watch's response. `by_client` means that the client has refused the watch: JSON then has null
+        events."""
         if self.format == "json":
             shown = {
                 "Header": go_format.as_json(response.header),
@@ -488,6 +491,7 @@ def _event(event: Event) -> pb.Event:
 
 
 def _members_json(answer: Any, hex: bool) -> object:
+    """A response that lists members, as etcdctl's JSON. With `hex`, cluster and member IDs are hexadecimal strings."""
     shown = go_format.as_json(answer)
     if hex:
         header = go_format.as_json(answer.header)

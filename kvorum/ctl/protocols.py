@@ -60,6 +60,10 @@ class Protocols(ProtocolRule):
         return chosen
 
     def _read(self, text: str) -> str:
+        """Parse an endpoint, which can end with #ID to name a member behind a load balancer.
+
+        For a URL with TLS, the TLS files are loaded now, so that an unusable one raises ValueError here.
+        """
         if text.lower().startswith(("unix:", "unixs:", "tcp://", "ipc://")):
             chosen = self.choose(text)
         else:

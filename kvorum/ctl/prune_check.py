@@ -30,6 +30,7 @@ def refuse_mistake(client: Client, plan: ImportPlan, wanted: Wanted, *, has_only
     exported from, or that it has only lists, like an error response.
     """
     counts = plan.counts
+    # A file whose keys are not all new matches a stored key, and so is not suspect.
     if "delete" not in counts or counts.get("create") != len(wanted.values):
         return
     if others := better_prefixes(wanted.prefix, wanted.values, plan.pruned_keys()):
@@ -54,6 +55,7 @@ def refuse_mistake(client: Client, plan: ImportPlan, wanted: Wanted, *, has_only
 
 
 def _use_another_prefix(given: bytes, others: list[bytes]) -> str:
+    """The advice to import with one of the prefixes `others` in place of `given`, with a command for each."""
     file = click.get_current_context().params["file"]
     arguments = []
     if file != "-":
@@ -80,6 +82,7 @@ def _can_prune(given: bytes, other: bytes) -> bool:
 
 
 def _copy(source: bytes, target: bytes) -> str:
+    """The advice for a file whose keys still have the prefix `source`, with commands that copy those to `target`."""
     exporting = advice.command("export", *prefix_words(source))
     importing = advice.command("import", *prefix_words(target), "--prune", *_given_options(*_PLAN_OPTIONS))
     return (

@@ -109,6 +109,7 @@ def decide(release: Release, pods: int, reports: Sequence[Report]) -> Verdict:
 
 
 def _ignored_restore(release: Release, reports: Sequence[Report]) -> str:
+    """The text of the refusal if a restore is requested but a pod has other data, and otherwise ""."""
     if not release.restore or all(report.restored in (None, release.restore) for report in reports):
         return ""
     return (
@@ -121,9 +122,11 @@ def _ignored_restore(release: Release, reports: Sequence[Report]) -> str:
 
 
 def _members_without_pods(release: Release, reports: Sequence[Report]) -> str:
+    """The text of the refusal if the number of replicas leaves a member without a pod, and otherwise ""."""
     name = release.name
     kubectl = release.kubectl
     replicas = release.replicas
+    # Pods are named NAME-ORDINAL, and a StatefulSet keeps only the ordinals below `replicas`.
     newest = max(reports, key=lambda report: report.applied)
     dropped = []
     for member, member_id in newest.members:

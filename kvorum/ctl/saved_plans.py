@@ -71,4 +71,5 @@ def _report_to(path: Path, revert: Plan, reverted: Revisions) -> int:
             return 0
         return run(revert._client, reopen(file, revert._file, reverted))
     finally:
+        # A plan that was never started has nothing to resume.
         file.close(remove=file.head is not None and not file.head.started)

@@ -195,6 +195,7 @@ def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callabl
                 client._write_snapshot(SnapshotReader(client.timeout), file, advance, is_shared=False)
                 return
             except (errors.ConnectionLost, errors.DeadlineExceeded) as error:
+                # A timeout before the first byte is not retried.
                 never_began = isinstance(error, errors.DeadlineExceeded) and not file.tell()
                 if never_began or attempt == ATTEMPTS:
                     raise
@@ -240,6 +241,7 @@ def open_snapshot(path: Path) -> Iterator[Database]:
 
 
 def _status_of(database: Database, show: progress.Update) -> SnapshotStatus:
+    """Compute a snapshot's status. As in etcdutl, the hash is a CRC-32C of all bucket names, keys and values."""
     import google_crc32c  # lazily: without its C extension, the import prints a warning
 
     extend: Callable[[int, bytes], int] = google_crc32c.extend
@@ -253,6 +255,7 @@ def _status_of(database: Database, show: progress.Update) -> SnapshotStatus:
             show(database.walked, 1)
             for key, value in leaf:
                 crc = extend(crc, key + value)
+                # This bucket has every stored change, in revision order. Replaying them gives the present keys.
                 if name == b"key":
                     revision = int.from_bytes(key[:8], "big")
                     change = keys.discard if key[17:] == _DELETED else keys.add

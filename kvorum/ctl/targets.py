@@ -99,6 +99,7 @@ def targets(settings: Settings, cluster: bool | None) -> Targets:
 
 
 def _roster(settings: Settings) -> Roster:
+    """Discover the members, and wait up to STARTING_SECONDS until each has an endpoint."""
     deadline = time.monotonic() + STARTING_SECONDS
     with Connections(settings, settings.command_timeout) as connections:
         roll_call = RollCall(connections.ask, settings.endpoints, client_urls=settings.protocols.is_default)

@@ -80,6 +80,7 @@ def top(settings: Settings, once: bool, interval: float) -> None:
             pause = min(ONCE_SECONDS, interval)
             _draw(["asking the members ..."])
         typed = stack.enter_context(keyboard.keys(refresh))  # after any prompt for a password
+        # typed() is also the pause between two surveys. Without `refresh`, the loop prints once and exits.
         while b"q" not in typed(pause).lower():
             now, shown = _next(surveyor, before, settings.hex)
             if not refresh:
@@ -147,6 +148,7 @@ def layout(table: Table, width: int) -> Iterator[str]:
     """
     rows = [table.header, *table.rows]
     widths = [max(len(row[at]) for row in rows) for at in range(len(table.header))]
+    # Drop columns until the table fits with gaps of one space and the narrowest first column.
     while len(widths) > 1 and min(widths[0], NAME_COLUMNS_MIN) + sum(widths[1:]) + len(widths) - 1 > width:
         widths.pop()
     rows = [row[: len(widths)] for row in rows]

@@ -74,6 +74,7 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
             "The console runs at this address. Keep it secret. Ctrl-C stops the console.", file=sys.stderr, flush=True
         )
         if not no_browser and _has_browser():
+            # Other users can read the browser's command line, so it gets a one-time URL or a file instead of `url`.
             address = origin + application.path if os.access(SOCKETS, os.R_OK) else _redirecting_file(url, stack)
             threading.Thread(target=webbrowser.open, args=(address,), daemon=True).start()
         signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -120,6 +120,7 @@ def _print_difference(out: Output, difference: Difference) -> None:
     else:
         lease = "".join(f" ({lease_name(kv.lease)})" for kv in (old, new) if kv and kv.lease)
     lines = [f"{difference.kind} {out.text(key)}{lease}"]
+    # A terminal gets a diff of the two values. Other output gets both whole, and the diff too if one is long.
     if old and new and old.value != new.value and sys.stdout.isatty():
         lines += [f"  {row}" for row in out.difference(old.value, new.value)]
     elif not (old and new and old.value == new.value):
@@ -203,6 +204,7 @@ def undo(
     with settings.connected() as client, plans.signals_as_interrupts() as interruptible, ExitStack() as stack:
         cluster_id = client.hello().header.cluster_id
         path = options["state_file"] or plans.state_file("undo", cluster_id, keys, reverted)
+        # A dry run uses the state file only to show an unfinished undo. Otherwise its plan is temporary.
         if dry_run and (options["restart"] or not os.path.exists(path)):
             path = None
         elif not options["state_file"]:
@@ -221,6 +223,7 @@ def undo(
             _print_plan(out, plan, keys, reverted, whole=dry_run, with_values=with_values)
             if not any(plan.counts.values()):
                 _mention_prefix(out, keys)
+            # A plan for a prefix has a row even for an unchanged key, so without rows the prefix has no keys at all.
             if not (reverted or keys.exact or plan._file.count("1")):
                 note(f'no key starts with "{out.text(keys.key)}", now or at revision {plan.revision}')
             if dry_run:
@@ -233,6 +236,7 @@ def undo(
                 _apply(plan, skip_conflicts, by_time=options["to_time"] is not None, is_revert=bool(reverted))
             finally:
                 if reverted:
+                    # The reverted revisions can be the writes of an unfinished undo, whose plan must learn of that.
                     saved_plans.report_revert(plan, reverted)
             revert = plans.revert_of(plan)
             plans.print_result(out, plan, revert.text, with_values=with_values, undo=revert.command)
@@ -297,6 +301,11 @@ def _print_plan(
 
 
 def _apply(plan: Plan, skip_conflicts: bool, *, by_time: bool, is_revert: bool = False) -> None:
+    """Apply the plan, with the advice on how to resume it if it stops.
+
+    An undo to a time (`by_time`) is resumed by its revision, because a time such as 10m means a later moment in the
+    next run. One that takes back chosen revisions (`is_revert`) is resumed by the same command.
+    """
     resume = "To resume it, repeat the command"
     if is_revert:
         after_conflict = f"{resume} with --skip-conflicts, which leaves such keys alone. --restart makes a new plan."

@@ -387,10 +387,12 @@ def _range(words: tuple[bytes, ...], prefix: bool, from_key: bool) -> tuple[byte
 
 def _print_role(printer: Printer, name: str, answer: pb.AuthRoleGetResponse) -> None:
     permissions = list(answer.perm)
+    # The role root may do everything, without a stored permission.
     if name == ROOT and not permissions:
         permissions = [pb.Permission(permType=pb.Permission.READWRITE, range_end=b"\0")]
     simple = [f"Role {name}"]
     fields = list[str]()
+    # Each section omits the permissions of only the other kind, so READWRITE appears in both.
     for title, others in (("KV Read:", pb.Permission.WRITE), ("KV Write:", pb.Permission.READ)):
         simple += [title, *(f"\t{_shown(one)}" for one in permissions if one.permType != others)]
     for one in answer.perm:

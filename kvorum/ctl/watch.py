@@ -125,6 +125,7 @@ def _from_environment() -> tuple[bytes, bytes]:
 
 def _words(words: Sequence[bytes]) -> Sequence[bytes]:
     """The key and perhaps the range end, from the command line or the environment."""
+    # A key on the command line overrides etcdctl's variables, but conflicts with kvorumctl's.
     if words and not any(os.environ.get(f"KVORUMCTL_WATCH_{name}") for name in ("KEY", "RANGE_END")):
         key = b""
         end = b""
@@ -244,6 +245,7 @@ class _Session:
         except click.UsageError as error:
             raise Failure(Exit.BAD_ARGS, error.format_message()) from None
         except Failure as failure:
+            # --prefix with a range end only skips the line. Other mistakes in the arguments end the program.
             if failure.text != EXCLUSIVE:
                 raise
             _print_error(f"Invalid command {line} ({failure.text})")

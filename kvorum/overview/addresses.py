@@ -34,6 +34,7 @@ def addresses(
     may_balance = is_url and len(owners) != 1 and len(urls) > 1
     found = {}
     for id, advertised in urls.items():
+        # The member's own URLs, without the load balancer's. Those with the scheme of `via` come first.
         direct = [url for url in advertised if not (may_balance and _authority(url) == _authority(via))]
         direct.sort(key=lambda url: url.partition("://")[0] != via.partition("://")[0])
         balanced = [f"{via}{PIN}{id:x}"] if may_balance and advertised else []

@@ -84,6 +84,7 @@ def _quorum(survey: Survey) -> Iterator[Problem]:
             "same --initial-cluster and --initial-cluster-token, and check that they reach each other's peer URLs."
         )
         yield Problem("", what, remedy)
+    # The voters whose address leads to another node may be running, and would complete the quorum.
     elif survey.leader is None and len(up) < needed <= len(up) + sum(one.misdirected for one in voters):
         remedy = "Check on their machines whether they run and have a leader."
         yield Problem("", "No leader is known, and too few members were reached to tell why.", remedy)
@@ -107,6 +108,7 @@ def _quorum(survey: Survey) -> Iterator[Problem]:
 def _unreached(survey: Survey) -> Iterator[Problem]:
     """Report the members that have not started, were not reached, or do not respond."""
     for one in survey.members:
+        # An initial member was never added with `member add`, and waiting members do not know who has started.
         if not one.has_started and (one.is_founder or survey.all_wait):
             what = "It has not announced itself to the members that answer: it may be down, or running and waiting."
             remedy = (
@@ -136,6 +138,7 @@ def _unreached(survey: Survey) -> Iterator[Problem]:
 
 
 def _processes(survey: Survey) -> Iterator[Problem]:
+    """Report each process of a member whose event loop has not run for too long, or that keeps crashing."""
     for one in survey.members:
         for _, labels, turned in setup.labelled(one, "kvorum_process_last_turn_timestamp_seconds"):
             seconds = one.metrics.get("kvorum_time_seconds", 0.0) - turned
@@ -165,6 +168,10 @@ def _damage(survey: Survey) -> Iterator[Problem]:
 
 
 def _alarms(survey: Survey) -> Iterator[Problem]:
+    """Report what keeps --auto-reclaim from clearing NOSPACE, and then the active alarms. Each is reported once.
+
+    Every member lists the cluster's alarms among its status errors, as "memberID:123 alarm:NOSPACE".
+    """
     names = {one.id: one.name for one in survey.members}
     found = dict.fromkeys(text.strip() for _, status in survey.answering for text in status.errors if "alarm:" in text)
     yield from dict.fromkeys(problem for one, status in survey.answering for problem in _obstacles(one, status))
@@ -215,6 +222,7 @@ _ALARMS = {
 
 
 def _reads(survey: Survey) -> Iterator[Problem]:
+    """Report the members that lack the cluster's leader, fail a read, or have an error that no other check reports."""
     for one, status in survey.answering:
         if survey.leader is not None and not status.leader:
             remedy = "Check that it and the others can reach each other's peer URLs (`kvorumctl member list`)."
@@ -278,12 +286,14 @@ def _strain(survey: Survey) -> Iterator[Problem]:
     for one, status in survey.answering:
         for cause, (what, remedy) in _STRAIN.items():
             value = one.metrics.get(f'kvorum_strain{{cause="{cause}"}}')
+            # Without a leader, reads are late anyway, and the missing leader is reported instead.
             if value is not None and (status.leader or cause != "reads"):
                 yield Problem(one.name, what.format(value), remedy)
 
 
 def _quota(survey: Survey) -> Iterator[Problem]:
     for one, status in survey.answering:
+        # History that --auto-reclaim will free does not count.
         lasting = status.dbSizeInUse - one.metrics.get("kvorum_reclaim_available_bytes", 0)
         if status.dbSizeQuota > 0 and lasting > thresholds.QUOTA_SHARE * status.dbSizeQuota:
             used = f"{status.dbSizeInUse / status.dbSizeQuota:.0%} of its quota of {size(status.dbSizeQuota)}"
@@ -317,6 +327,7 @@ def _disks(survey: Survey) -> Iterator[Problem]:
 
 
 def _certificates(survey: Survey) -> Iterator[Problem]:
+    """Report each certificate that has expired or soon will, by its member's clock."""
     for seen in survey.members:
         now = seen.metrics.get("kvorum_time_seconds", 0.0)
         for name, labels, ends in setup.labelled(seen, "kvorum_certificate_ends_seconds"):
@@ -374,6 +385,7 @@ def _clocks(survey: Survey) -> Iterator[Problem]:
 
     If there is none, report a median that differs from this machine's clock.
     """
+    # For each member: how far its clock is ahead of this machine's, and the error bound of that.
     known = [(one, *one.clock_seconds) for one in survey.members if one.clock_seconds is not None]
     if not known:
         return

@@ -52,6 +52,7 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
     if len(voters) == 1 and member.status is not None:
         return Verdict(Answer.ONLY_VOTER, f"{member.name} is the only voter: the cluster stops with it.")
 
+    # `serves`: the cluster has a quorum now. `unfit`: the other voters that the quorum could not rely on.
     serves = any(one.status is not None and one.status.leader and not one.read_error for one in voters)
     others = [one for one in voters if one is not member]
     needed = len(voters) // 2 + 1
@@ -63,10 +64,12 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
     count = f"the quorum is {needed} of {len(voters)} voters, and {remaining} would remain"
     if remaining >= needed:
         return Verdict(Answer.YES, f"{member.name} can stop: {count}.")
+    # Too few healthy voters would remain. But stopping a member that is already down changes nothing.
     if member.status is None:
         if serves or member.misdirected:  # a member that was not reached may be part of the quorum
             return _unknown(member, [f"it {_unfit_reason(member)}", *reasons])
         return Verdict(Answer.YES, f"{member.name} can stop: it is down already.")
+    # The voters whose address leads to another node may be healthy, and would complete the quorum.
     if serves and remaining + sum(one.misdirected for one in unfit) >= needed:
         return _unknown(member, reasons)
     return Verdict(Answer.NO, f"{member.name} cannot stop: {'; '.join([count, *reasons])}.")

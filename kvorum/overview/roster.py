@@ -158,6 +158,7 @@ class RollCall:
         advertised = {id: route[0] for id, route in routes.items() if route}
         members = {member.ID: member for member in first.members.members}
         outsiders = []
+        # In reverse, so that the insertions leave the user's endpoints in their order.
         for endpoint, node in reversed(_responding(self._given, nodes).items()):
             if node.ids[0] == cluster_id and node.ids[1] in members:
                 # The advertised address may not work from here. Client URLs come first, because etcdctl prints them.
@@ -171,11 +172,13 @@ class RollCall:
         self._reached |= {one.member.ID: one.endpoint for one in entries if one.endpoint and not one.error}
         self._advertised = [self._reached.get(id, address) for id, address in advertised.items()]
         outsiders.reverse()
+        # If all members accept the login, an endpoint that rejects it cannot be one of them.
         if all(entry.endpoint and not entry.error for entry in entries):
             rejecting = [one for one in self._given if isinstance(nodes[_address(one)], errors.AuthFailed)]
             outsiders += [
                 f"{one} rejects a login that all members of cluster {cluster_id:x} accept" for one in rejecting
             ]
+        # The cluster's ID is a hash of its initial members. If it still matches, the present members are those.
         if cluster_id == _initial_cluster_id(members):
             entries = [entry._replace(is_founder=True) for entry in entries]
         return Roster(cluster_id, entries, outsiders, splits)
@@ -249,6 +252,8 @@ class RollCall:
         """
         entries = {id: Entry(member, "") for id, member in members.items()}
         given = _responding(self._given, nodes).values()
+        # The running node that the user has named for each member, the first if several. Other addresses must lead to
+        # it.
         instances = {node.ids: node.instance for node in reversed(given) if node.instance and not node.failure}
         while trying := {id: route.pop(0) for id, route in routes.items() if route}:
             self._visit(trying.values(), nodes)

@@ -35,6 +35,7 @@ def differences(members: Sequence[Seen]) -> Iterator[tuple[str, str]]:
                 settings.setdefault(labels.get("name", ""), {}).setdefault(value, []).append(one.name)
         for name, groups in settings.items():
             if len(groups) > 1:
+                # A setting that is not a number is reported only as a digest, which would tell the user nothing.
                 words = ["one value", *["another"] * (len(groups) - 1)]
                 values = [f"{value:.0f}" for value in groups] if metric == "kvorum_setting" else words
                 parts = zip(values, groups.values(), strict=True)

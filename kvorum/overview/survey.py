@@ -176,6 +176,7 @@ class Surveyor:
         `before` has each member's first status. The members are asked again, to rule out an election in between.
         Returns a list with one problem description, or an empty list.
         """
+        # For each reported leader, one member that has served a read under it.
         followers = {status.leader: one for one, status in before.items() if status.leader and one.read_seconds}
         if len(followers) < 2:
             return []
@@ -203,6 +204,7 @@ class Surveyor:
             return
         seen.at = time.monotonic()
         if member_time := seen.metrics.get("kvorum_time_seconds"):
+            # Assume that the member has read its clock halfway through the round trip.
             trip = seen.at - began
             seen.clock_seconds = member_time - clock - trip / 2, trip / 2
         if self._callers:

@@ -148,6 +148,11 @@ def _tolerance(now: Survey) -> str:
 
 
 def role(now: Survey, member: Seen) -> str:
+    """The text of the column ROLE.
+
+    A member without a status is "unknown" if its address leads to another node, "new" if it has never started, and
+    otherwise "silent".
+    """
     if member.status is None:
         if member.misdirected:
             return "unknown"

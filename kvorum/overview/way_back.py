@@ -21,6 +21,8 @@ def oldest_release(survey: Survey) -> tuple[str, list[str]]:
 
     The release is "" if it is unknown: members before 0.7.0 do not report their format.
     """
+    # "now" is the oldest release that reads a member's present data, and "eventually" the oldest that reads it once no
+    # member holds the format. A member holds it only if its release can still read every member's data.
     readers = [_reported(one, "kvorum_oldest_reader", "now") for one in survey.members]
     if not any(readers) or survey.conflicts:
         return "", []
