@@ -178,11 +178,11 @@ def move_leader(settings: Settings, words: tuple[str, ...]) -> None:
         own = client.status_response()
         leader = own.leader
         # The request goes to the leader. Collect the addresses that may lead to it.
-        found = [client.via] if leader == own.header.member_id else []
-        found += addresses_of(settings, client, leader)
-    if not found:
+        leader_addresses = [client.via] if leader == own.header.member_id else []
+        leader_addresses += addresses_of(settings, client, leader)
+    if not leader_addresses:
         raise Failure(Exit.BAD_ARGS, f"no leader endpoint given at [{' '.join(settings.endpoints)}]")
-    with member_client(settings, leader, [*found, *settings.endpoints]) as client:
+    with member_client(settings, leader, [*leader_addresses, *settings.endpoints]) as client:
         answer = client.move_leader(target)
     printer.changed(answer, f"Leadership transferred from {leader:x} to {target:x}")
 

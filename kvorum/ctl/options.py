@@ -378,10 +378,10 @@ def settings(ctx: click.Context) -> Settings:
         values["endpoints"] = [DEFAULT_CLIENT_PORT]
         protocols.is_default = True
     else:
-        own = environment.of_this_member(environment.MEMBER_FILE)  # its credentials go to no other endpoint
-        values |= {name: value for name, value in own.items() if not values[name]}
-        values["endpoints"] = Endpoints().convert(own.get("endpoints") or values["endpoints"], None, None)
-        protocols.is_default = not own.get("endpoints")
+        member_settings = environment.of_this_member(environment.MEMBER_FILE)  # its credentials go to no other endpoint
+        values |= {name: value for name, value in member_settings.items() if not values[name]}
+        values["endpoints"] = Endpoints().convert(member_settings.get("endpoints") or values["endpoints"], None, None)
+        protocols.is_default = not member_settings.get("endpoints")
     protocols.has_curve = bool(values["curve_server_key"])
     tls_variables = environment.meant_for_kvorumctl(os.environ, _for_tls(values))
     # All named endpoints are native, so the variables for TLS and etcdctl's token do not apply.

@@ -49,8 +49,8 @@ class Protocols(ProtocolRule):
 
         That is `text`, unless the default endpoint has fallen back to the client port with TLS. Then it is that port.
         """
-        has_turned = self.is_default and text == DEFAULT_ENDPOINT and self._address(text).startswith(TLS_SCHEMES)
-        return DEFAULT_CLIENT_PORT if has_turned else text
+        has_fallen_back = self.is_default and text == DEFAULT_ENDPOINT and self._address(text).startswith(TLS_SCHEMES)
+        return DEFAULT_CLIENT_PORT if has_fallen_back else text
 
     def _address(self, text: str) -> str:
         """The native address or client URL that is in use for this endpoint. Empty until the protocol is known."""

@@ -168,7 +168,7 @@ def import_users(settings: Settings, filename: tuple[Path, ...]) -> None:
     printer = settings.printer()
     with open_snapshot(filename[0]) as database:
         roles, users = _auth_of(database)
-    known = 0
+    existed = 0
     refused = []
     with settings.connected() as client:
         for name, permissions in roles.items():
@@ -181,16 +181,16 @@ def import_users(settings: Settings, filename: tuple[Path, ...]) -> None:
                 # Without a hash nobody can log in, whatever the user's options say.
                 client.add_user(name, no_password=user.options.no_password or not user.password, hash=user.password)
             except errors.UserExists:
-                known += 1
+                existed += 1
             except errors.Refused as error:  # a hash that can't be used
                 if name not in client.list_users():
                     refused.append(f"{name}: {error.text}")
                     continue
-                known += 1
+                existed += 1
             for role in user.roles:
                 client.grant_role(name, role)
-    simple = f"{len(roles)} roles and {len(users)} users, of which {known} existed and keep their passwords"
-    printer.counts({"Roles": len(roles), "Users": len(users), "Existed": known}, simple)
+    simple = f"{len(roles)} roles and {len(users)} users, of which {existed} existed and keep their passwords"
+    printer.counts({"Roles": len(roles), "Users": len(users), "Existed": existed}, simple)
     if refused:
         raise Failure(Exit.ERROR, f"these users could not be added: {'; '.join(refused)}")
 
@@ -393,8 +393,8 @@ def _print_role(printer: Printer, name: str, answer: pb.AuthRoleGetResponse) -> 
     simple = [f"Role {name}"]
     fields = list[str]()
     # Each section omits the permissions of only the other kind, so READWRITE appears in both.
-    for title, others in (("KV Read:", pb.Permission.WRITE), ("KV Write:", pb.Permission.READ)):
-        simple += [title, *(f"\t{_shown(one)}" for one in permissions if one.permType != others)]
+    for title, omitted_type in (("KV Read:", pb.Permission.WRITE), ("KV Write:", pb.Permission.READ)):
+        simple += [title, *(f"\t{_shown(one)}" for one in permissions if one.permType != omitted_type)]
     for one in answer.perm:
         fields.append(f'"PermType" :  {pb.Permission.Type.Name(one.permType)}')
         fields.append(f'"Key" : {go_format.quote(one.key)}')
@@ -406,8 +406,8 @@ def _shown(permission: pb.Permission) -> str:
     key, end = permission.key, permission.range_end
     if not end:
         return _text(key)
-    whole = key and txn.prefix_range(key)[1] == end
-    return _shown_range(key, end) + (f" (prefix {_text(key)})" if whole else "")
+    is_prefix = key and txn.prefix_range(key)[1] == end
+    return _shown_range(key, end) + (f" (prefix {_text(key)})" if is_prefix else "")
 
 
 def _shown_range(key: bytes, end: bytes) -> str:

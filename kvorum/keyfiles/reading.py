@@ -130,12 +130,12 @@ def _flattened(node: Map | Items, parent: bytes, depth: int, list_prefix: bytes 
         raise FileError(node.line, f"the file has more than {tree.DEPTH_MAX} levels")
     if list_prefix is None and isinstance(node, Items):
         list_prefix = parent
-    levels: dict[bytes, int] = {}
+    first_lines: dict[bytes, int] = {}
     for name, child in _children(node):
         key = parent + _key(name)
-        if key in levels:
-            raise _duplicate(key, name.line, levels[key])
-        levels[key] = name.line
+        if key in first_lines:
+            raise _duplicate(key, name.line, first_lines[key])
+        first_lines[key] = name.line
         if isinstance(child, Scalar):
             yield Entry(name.line, key, _encoded(child), list_prefix=list_prefix)
             continue

@@ -173,9 +173,9 @@ def _alarms(survey: Survey) -> Iterator[Problem]:
     Every member lists the cluster's alarms among its status errors, as "memberID:123 alarm:NOSPACE".
     """
     names = {one.id: one.name for one in survey.members}
-    found = dict.fromkeys(text.strip() for _, status in survey.answering for text in status.errors if "alarm:" in text)
+    alarms = dict.fromkeys(text.strip() for _, status in survey.answering for text in status.errors if "alarm:" in text)
     yield from dict.fromkeys(problem for one, status in survey.answering for problem in _obstacles(one, status))
-    for text in found:
+    for text in alarms:
         member, _, kind = text.removeprefix("memberID:").rpartition("alarm:")
         name = names.get(int(member), member.strip()) if member.strip().isdigit() else ""
         yield Problem(name, *_ALARMS.get(kind, (f"The alarm {kind} is active.", "See `kvorumctl alarm list`.")))
@@ -186,9 +186,11 @@ def _obstacles(one: Seen, status: pb.StatusResponse) -> Iterator[Problem]:
 
     A reason that the metrics identify gets its text from _OBSTACLES. Otherwise the member's own error text is used.
     """
-    known = [texts for code, texts in _OBSTACLES.items() if one.metrics.get(f"kvorum_reclaim_blocked_by_{code}")]
-    said = [text.removeprefix(_NO_SPACE) for text in status.errors if text.startswith(_NO_SPACE)]
-    for cause, remedy in known or [(text, f'See "Recover from a NOSPACE alarm" in {RUNBOOK}.') for text in said]:
+    from_metrics = [texts for code, texts in _OBSTACLES.items() if one.metrics.get(f"kvorum_reclaim_blocked_by_{code}")]
+    from_errors = [text.removeprefix(_NO_SPACE) for text in status.errors if text.startswith(_NO_SPACE)]
+    for cause, remedy in from_metrics or [
+        (text, f'See "Recover from a NOSPACE alarm" in {RUNBOOK}.') for text in from_errors
+    ]:
         yield Problem("", f"Writes are refused: {cause}.", remedy)
 
 
@@ -294,8 +296,8 @@ def _strain(survey: Survey) -> Iterator[Problem]:
 def _quota(survey: Survey) -> Iterator[Problem]:
     for one, status in survey.answering:
         # History that --auto-reclaim will free does not count.
-        lasting = status.dbSizeInUse - one.metrics.get("kvorum_reclaim_available_bytes", 0)
-        if status.dbSizeQuota > 0 and lasting > thresholds.QUOTA_SHARE * status.dbSizeQuota:
+        unreclaimable = status.dbSizeInUse - one.metrics.get("kvorum_reclaim_available_bytes", 0)
+        if status.dbSizeQuota > 0 and unreclaimable > thresholds.QUOTA_SHARE * status.dbSizeQuota:
             used = f"{status.dbSizeInUse / status.dbSizeQuota:.0%} of its quota of {size(status.dbSizeQuota)}"
             remedy = (
                 "At 100 % writes are refused. `kvorumctl du` shows what takes the space. Delete keys, run "

@@ -219,8 +219,8 @@ class RollCall:
         again: _Nodes = {}
         self._visit(instances.values(), again)
         responding = _responding(instances.values(), again)
-        lasting = [endpoint for endpoint, node in responding.items() if node.instance == claimants[endpoint].instance]
-        return lasting if len(lasting) > 1 else []
+        confirmed = [endpoint for endpoint, node in responding.items() if node.instance == claimants[endpoint].instance]
+        return confirmed if len(confirmed) > 1 else []
 
     def _update_member_lists(self, nodes: _Nodes) -> bool:
         """Replace the member lists of this cluster's nodes by current ones. Returns whether one has changed."""

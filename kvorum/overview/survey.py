@@ -180,8 +180,8 @@ class Surveyor:
         followers = {status.leader: one for one, status in before.items() if status.leader and one.read_seconds}
         if len(followers) < 2:
             return []
-        lasting = [one.endpoint for one in followers.values() if self._has_same_leader(one, before[one])]
-        return [f"{' and '.join(lasting)} serve under different leaders"] if len(lasting) > 1 else []
+        confirmed = [one.endpoint for one in followers.values() if self._has_same_leader(one, before[one])]
+        return [f"{' and '.join(confirmed)} serve under different leaders"] if len(confirmed) > 1 else []
 
     def _has_same_leader(self, seen: Seen, before: pb.StatusResponse) -> bool:
         try:
@@ -253,12 +253,12 @@ def _missed_revisions(before: Mapping[Seen, pb.StatusResponse]) -> list[str]:
     The revision of a member that waits for its admission or its data is ignored. Such a member may hold a backup that
     it is about to discard, or has discarded since its first status.
     """
-    held = [
+    reported = [
         (min(status.header.revision, one.status.header.revision), one.endpoint)
         for one, status in before.items()
         if one.status is not None and not one.waits
     ]
-    newest, holder = max(held, default=(0, ""))
+    newest, holder = max(reported, default=(0, ""))
     stale = [f"{one.read_revision} at {one.endpoint}" for one in before if 0 < one.read_revision < newest]
     if not stale:
         return []

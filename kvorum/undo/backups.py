@@ -133,9 +133,9 @@ class ArchiveBackup:
         with self._opened() as archive:
             catalogue = archive.catalogue()
             # Choose the running cluster's history if the archive has it and --history allows it.
-            own = [each for each in catalogue.histories if live and each.id == int.from_bytes(live)]
-            own = list(filter(self._choice.allows, own))
-            history = own[-1] if own else point.choose(archive, self._choice, self._warn)
+            of_cluster = [each for each in catalogue.histories if live and each.id == int.from_bytes(live)]
+            of_cluster = list(filter(self._choice.allows, of_cluster))
+            history = of_cluster[-1] if of_cluster else point.choose(archive, self._choice, self._warn)
             others = [f"--history {choice.name(catalogue, each)}" for each in catalogue.histories if each != history]
             if others and self._history is None:
                 name = choice.name(catalogue, history)

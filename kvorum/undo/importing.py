@@ -169,10 +169,10 @@ class ImportPlan(Plan):
         """
         unlimited = batches.pack(self._file.unwritten(), self._limits._replace(request_bytes=sys.maxsize))
         # The size of the largest transaction if only the other limits applied. A higher limit would save nothing.
-        useful = max((sum(row.request_bytes for row in batch) for batch in unlimited), default=0)
-        while self._limits.request_bytes < useful:
+        useful_bytes = max((sum(row.request_bytes for row in batch) for batch in unlimited), default=0)
+        while self._limits.request_bytes < useful_bytes:
             largest = self._largest_oversized()
-            size = largest.request_bytes if largest else min(2 * self._limits.request_bytes, useful)
+            size = largest.request_bytes if largest else min(2 * self._limits.request_bytes, useful_bytes)
             if not (yield from batches.accepts(next(self._file.unwritten()).key, size)):
                 return
             self._limits = self._limits._replace(request_bytes=size)

@@ -56,24 +56,24 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
         archived = yield from _archived_spans(target, chosen, parts)
         file.clear()
         with ExitStack() as stack:
-            found = stack.enter_context(effects.temporary())
+            net_changes = stack.enter_context(effects.temporary())
             state = (yield from _open(stack, target, chosen.first - 1)) if archived else None
             planner = Planner(file, target, chosen.first - 1, header, state, request_bytes_max)
             try:
                 yield from planner.check_backup()
                 for first, last in archived:
-                    yield from _compare(found, target, first, last, state if first == chosen.first else None)
-                if rest := chosen.spans[len(archived) :]:
+                    yield from _compare(net_changes, target, first, last, state if first == chosen.first else None)
+                if in_cluster := chosen.spans[len(archived) :]:
                     seen: set[int] = set()
                     for part in parts:
-                        seen |= yield from _replay(found, part, Revisions(rest))
+                        seen |= yield from _replay(net_changes, part, Revisions(in_cluster))
                     if parts != [target.keys]:  # the user may read only some of the keys
                         _refuse_hidden(chosen, seen)
-                yield from _add_rows(file, planner, iter(found), chosen, header.revision)
+                yield from _add_rows(file, planner, iter(net_changes), chosen, header.revision)
             except errors.Compacted:
                 continue
             planner.save()
-            return found.has_writes
+            return net_changes.has_writes
     raise UndoError("the cluster compacts its history faster than the revisions can be read")
 
 
