@@ -1,6 +1,7 @@
 """What undo and import share at the terminal: they show a plan, ask, apply it, and report.
 
-Values may be secret, and the output of a job goes to its log. So they are shown only to a person, or with --diff.
+Values may be secret, and the output of a job goes to its log. So they are shown only to a person, with --diff, or with
+-w json.
 """
 
 from __future__ import annotations
