@@ -140,6 +140,7 @@ class Archive:
         times: dict[str, float] = {}
         reach: dict[History, int] = {}
         heads: dict[History, Head] = {}
+        # First, the head of each history that reaches furthest.
         for history, candidates in self._newest_heads().items():
             reach[history] = 0
             found = []
@@ -154,6 +155,7 @@ class Archive:
             if found:
                 end, times[layout.head_name(history)], heads[history] = max(found)
                 reach[history] = end.revision
+        # Second, the manifests. A damaged one still counts for `reach`, with the position in its name.
         manifests: dict[Snapshot, StoredObject] = {}
         for stored in self.store.list(layout.SNAPSHOTS):
             if stored.name.endswith(".json") and (named := layout.parse_snapshot_name(stored.name)):
@@ -170,6 +172,7 @@ class Archive:
                     damage.append(error)
                 times[stored.name] = stored.modified
                 reach[history] = max(reach.get(history, 0), position.revision)
+        # Third, the snapshot files, from a new listing. If a file's manifest is gone too, retention has removed both.
         sizes = {stored.name: stored.size for stored in self.store.list(layout.SNAPSHOTS)}
         complete = []
         for snapshot in manifests:
@@ -222,10 +225,12 @@ class Archive:
             if not index.generation:
                 raise ArchiveError(f"{self.location} has no backup" + ("" if self.encrypted is None else " yet"))
             linked = self._link_all(index, target)
+            # A chain that broke because retention has removed it meanwhile is not damage.
             chains = [chain for chain in linked.chains if not (chain.broken and self.has_expired(chain.snapshot))]
             if {chain.snapshot.history for chain in chains} == {chain.snapshot.history for chain in linked.chains}:
                 break
         found = conflicts.find(index, linked.ends)
+        # If the index has shown damage, list it again, and report what is damaged now.
         damage = self._marker_damage + (self.index().damage if index.damage else [])
         # A head without a snapshot is damage in the newest generation, unless an older history was written for
         # longer: then retention may be removing the newer one.
@@ -233,6 +238,7 @@ class Archive:
         for history in sorted(index.heads.keys() - accounted):
             if history.generation == index.generation:
                 damage.append(DamagedPiece(f"{layout.SNAPSHOTS}{history}-*", "is missing: the history has no snapshot"))
+        # Several chains can end at the same damaged piece, which is reported once.
         damage += {chain.broken.name: chain.broken for chain in chains if chain.broken}.values()
         is_excerpt = len(linked.chains) < len(index.snapshots)
         return Catalogue(chains, damage, index.generation, sorted(index.reach), found, linked.reach, is_excerpt)
@@ -261,6 +267,7 @@ class Archive:
                 for segment, _ in _parsed(self.store.list(folder)):
                     linked.reaches(segment)
         reach = {f"{layout.HASHES}{history}/": revision for history, revision in linked.reach.items()}
+        # A recorded hash proves that its revision existed. Only those from the highest known revision on are listed.
         for folder in self.store.folders(layout.HASHES):
             for stored in self.store.list(folder, after=f"{folder}{reach.get(folder, 0):019d}"):
                 if hashed := layout.parse_hash_name(stored.name):
@@ -288,11 +295,13 @@ class Archive:
             if is_cut := limit is not None and segment.end.position > limit:
                 break
         for linker in linkers:
+            # If the listing was cut before the head's position, the head would make the unlisted segments look missing.
             is_before_head = is_cut and head is not None and head.after > linker.end.position
             chain = linker.finish(None if is_before_head else head, newest=limit is None and linker is linkers[-1])
             if is_cut and chain.broken:
                 raise excerpt.Undecided(f"a later segment may replace {chain.broken.name}")
             linked.chains.append(chain._replace(listing=listing) if keep else chain)
+            # A chain that was cut at `limit` may go on, so its last listed segment is not recorded as an end.
             if chain.last and not (limit and is_cut and chain.end.position > limit):
                 linked.ends.append(chain.last)
         # If no segment follows the newest snapshot, one that ends exactly at it can still have been stored later.
@@ -407,12 +416,15 @@ class Archive:
                     continue
                 if linker.offer(segment):
                     changes = self._decode(body)
+                    # A segment must be trimmed if it overlaps the previous one, or has events of a revision that the
+                    # chain has only in part.
                     if segment.after == reached and segment.end.position < Position(chain.end.revision, 1):
                         yield from changes
                     else:
                         yield from between(changes, segment.after, reached, chain.end.revision)
                 if linker.end.position >= chain.end.position:
                     break
+        # A segment that was listed has proved unusable. A head at the expected end makes finish() name the damage.
         if linker.end.position < chain.end.position:
             shortened = linker.finish(Head(chain.end.position, chain.end), newest=True)
             assert shortened.broken is not None

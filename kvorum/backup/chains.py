@@ -100,10 +100,14 @@ class Linker:
         """
         end = self.end
         broken = self._obstacle
+        # If the chain has all the segments that the head names, nothing changed until the head's time. That time is
+        # ignored only if it lags a little behind the chain's own.
         if head is not None and head.after <= end.position <= head.end.position:
             if not 0 < end.time - head.end.time < HEAD_LAG_SECONDS:
                 end = Point(end.position, head.end.time)
         elif head is not None and head.after > end.position and broken is None:
+            # The head is beyond the chain's end. So a segment is missing, unless the writer has marked the gap as
+            # intended. A later snapshot must then follow the gap.
             if not self._restarted:
                 broken = self._missing(head.after)
             elif newest:
@@ -123,6 +127,7 @@ class Linker:
 def between(changes: Iterable[pb.Change], start: Position, after: Position, last_revision: int) -> Iterator[pb.Change]:
     """Yield the part of `changes` that comes after the position `after`, without events beyond `last_revision`.
     `changes` begin at the position `start`."""
+    # Events carry no sub-revision, so `count` numbers them within `revision`.
     revision = start.revision + 1
     count = start.sub_revision
     for change in changes:

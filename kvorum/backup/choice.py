@@ -46,6 +46,8 @@ def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[
     Raises Outside, Broken, and the errors of the archive's store and of decryption. If the catalogue is an excerpt, it
     also raises Undecided, and no error is final: the whole catalogue may still have the target.
     """
+    # Narrow the histories to those that --history and a running cluster allow, and then to the `candidates` that have
+    # the target.
     allowed = [history for history in catalogue.histories if target.allows(history)]
     live = None
     if target.live and target.generation is None:
@@ -62,16 +64,19 @@ def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[
         newest = rivals(catalogue, allowed[-1]) if allowed else []
         candidates = [each for each in allowed if each in newest]
     if not candidates:
+        # Any damage may hide the target, except that of archive.json, which has no data.
         if not allowed or all(damage.name == MARKER for damage in catalogue.damage):
             raise outside(archive, catalogue, target)
         raise broken(catalogue, target, [], None, ranges(catalogue))
 
+    # The running cluster's history wins. Any other must be the only candidate.
     history = live if live is not None and live in candidates else candidates[-1]
     if history != live:
         if len(candidates) > 1:
             raise _ambiguous(catalogue, target, candidates)
         if target.generation is None and not is_newest:
             beside = rivals(catalogue, history)
+            # A history that was begun beside another may be a drill, so a time alone does not choose it.
             if places and any(conflict.newer == history for conflict in catalogue.conflicts):
                 raise _ambiguous(catalogue, target, beside)
             if len(beside) > 1:
@@ -83,6 +88,7 @@ def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[
 
 def rivals(catalogue: Catalogue, history: History) -> list[History]:
     """The history itself, and all histories that conflict with it directly or indirectly. Oldest first."""
+    # Histories of the same generation always conflict. Then follow the conflicts until they lead to no new history.
     found = {each for each in catalogue.histories if each.generation == history.generation}
     while more := {each for conflict in catalogue.conflicts if found & set(conflict) for each in conflict} - found:
         found |= more
@@ -124,6 +130,8 @@ def _locate(
         return found
     if catalogue.is_excerpt and found.chain.end != catalogue.chains_of(history)[-1].end:
         raise Undecided("a later segment may have the time")
+    # The time is after a chain's end. Damage at that end may hide it, unless a later history that does not conflict
+    # with this one had begun by then.
     is_replaced = any(
         chain.snapshot.history not in rivals(catalogue, history) and chain.snapshot.point.time <= moment
         for chain in catalogue.chains
@@ -153,6 +161,7 @@ def _placed(
             f"{target} is uncertain, because a clock was wrong: the times of history {name(catalogue, history)} put "
             f"it somewhere from {first} to {last}. {_GIVE_REVISION}{ranges(catalogue)}"
         )
+    # A time in this machine's future is uncertain, unless the whole history lies in that future.
     latest = time.time() + AGREEMENT_SECONDS
     if target.time > latest >= catalogue.chains_of(history)[0].snapshot.point.time:
         raise Uncertain(
@@ -172,6 +181,7 @@ def id_prefix(catalogue: Catalogue, history: History) -> str:
     Two agents that begin at once can choose the same generation."""
     own = f"{history.id:032x}"
     twins = [each for each in catalogue.histories if each.generation == history.generation and each != history]
+    # The number of leading hexadecimal digits that each of the other IDs has in common with this one.
     shared = [(128 - (history.id ^ twin.id).bit_length()) // 4 for twin in twins]
     return own[: max(_ID_DIGITS_MIN, max(shared) + 1)] if shared else ""
 
@@ -249,6 +259,7 @@ def ranges(catalogue: Catalogue) -> str:
         spans: list[tuple[Point, Point]] = []
         for chain in timeline.unbroken(catalogue.chains_of(history)):
             start = chain.snapshot.point
+            # Merge a range with the previous one if they overlap both in revisions and in time.
             if spans and start.revision <= spans[-1][1].revision and start.time <= spans[-1][1].time:
                 start = spans.pop()[0]
             spans.append((start, chain.end))

@@ -22,7 +22,7 @@ class Record(NamedTuple):
 
 
 def write(directory: Path, *, succeeded: bool) -> None:
-    """Record the outcome of a daily snapshot. Raises OSError."""
+    """Record whether a daily snapshot has `succeeded`. A success also clears an earlier failure. Raises OSError."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     (directory / ("succeeded" if succeeded else "failed")).touch()
     if succeeded:

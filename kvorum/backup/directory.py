@@ -171,6 +171,7 @@ class DirectoryStore(Store):
                     return True
             except FileExistsError:
                 return False
+            # This is reached only on a file system without hard links.
             if exists(path):
                 return False
         os.replace(partial, path)
@@ -186,6 +187,7 @@ class DirectoryStore(Store):
         for entry in self._entries(folder, start):
             name = folder + entry
             if name.endswith("/"):
+                # Enter a subfolder only if it can have names with the prefix, and names that follow `after`.
                 if (name.startswith(prefix) or prefix.startswith(name)) and (name > after or after.startswith(name)):
                     yield from self._walk(name, prefix, after)
             elif name.startswith(prefix) and name > after and (stored := self._status(name)):
@@ -210,6 +212,7 @@ class DirectoryStore(Store):
             yield from (entry for entry in batch if is_name(entry.removesuffix("/")))
             if len(batch) < count:
                 return
+            # Continue with the lowest possible name after this batch (see BATCH_NAMES).
             start = batch[-1] + "\0"
             count = 4 * count
 
@@ -244,6 +247,7 @@ def _first_entries(folder: Path, start: str, count: int) -> list[str]:
             key = entry.name + "/" if entry.is_dir() else entry.name
             if key >= start:
                 found.append(key)
+                # Trim the list now and then, to bound its memory. Names from `end` on can then be skipped.
                 if len(found) > count + count // 4:
                     found.sort()
                     del found[count:]

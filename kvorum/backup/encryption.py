@@ -54,6 +54,7 @@ def load_recipients(values: Iterable[str]) -> Recipients:
     """Parse public keys. Each value is a key (`age1...`, `ssh-ed25519 ...`, `ssh-rsa ...`) or a file of keys."""
     recipients = []
     for value in values:
+        # A private key is refused by _parse_recipient(). If it were taken for a file name, an error would print it.
         if _SECRET.search(value) or (_RECIPIENT.match(value.strip()) and not _is_file(value)):
             recipients.append(_parse_recipient(value.strip(), "the recipient"))
             continue

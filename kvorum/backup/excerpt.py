@@ -42,12 +42,18 @@ def runs(snapshots: Sequence[Snapshot], stored: Mapping[str, float], target: Tar
             wanted = _for_revision(snapshots, target.revision, target.log_index)
         elif target.time is not None:
             wanted = _for_time(snapshots, stored, target.time)
+    # The newest snapshot is always included. If the wanted range reaches or touches it, one range covers both.
     if wanted and wanted.stop >= count - 1:
         return [range(wanted.start, count)]
     return [run for run in (wanted, range(count - 1, count)) if run]
 
 
 def _for_revision(snapshots: Sequence[Snapshot], revision: int, log_index: int | None) -> range:
+    """The indexes of the snapshots from which `revision` may be read: normally only the newest at or before it.
+
+    A snapshot of that very revision can be later than `log_index`. The range then begins at the newest snapshot that is
+    not.
+    """
     stop = sum(each.point.revision <= revision for each in snapshots)
     if log_index is None:
         return range(max(stop - 1, 0), stop)
@@ -64,6 +70,7 @@ def _for_time(snapshots: Sequence[Snapshot], stored: Mapping[str, float], time: 
     usual = statistics.median_high(lengths or [0.0])
     near = []
     for number, (start, end) in enumerate(intervals):
+        # The seconds by which the cluster's clock may have been set back in this interval, judged by the storage's.
         lost = max(stored[end.manifest] - stored[start.manifest] - lengths[number], 0)
         margin = usual + ERROR_FACTOR * lost
         if start.point.time - margin <= time <= end.point.time + margin:

@@ -89,6 +89,7 @@ class PastState:
             oldest = newest = max([1, *(_REVISION.unpack(position)[0] for position in compactions)])
             for leaf in snapshot.leaves(b"key"):
                 for position, kv in leaf:
+                    # As in etcd, the entry's key is the revision and sub-revision. A deletion has one more byte.
                     main = _REVISION.unpack_from(position)[0]
                     newest = max(newest, main)
                     if kv and (revision is None or main <= revision):  # a bumped revision has no key
@@ -190,7 +191,9 @@ def from_archive(
     with _empty(start, end) as state:
 
         def consume(reading: point.Reading) -> None:
+            # After a failed attempt, this is called again with another chain.
             state._clear()
+            # The snapshot is the first half of the progress, and the changes are the second.
             with reading.snapshot() as snapshot:
                 state._load(snapshot, None, lambda done, total: show(min(done, total), 2 * total))
             first = reading.point.revision

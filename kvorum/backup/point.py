@@ -113,6 +113,7 @@ class Reading:
                     self._archive.copy_snapshot(self.chain.snapshot, blocks, progress)
                 blocks.finish()
                 database = SnapshotCopy(blocks)
+                # consistent_index is the last Raft log entry that the snapshot includes.
                 self._index = int.from_bytes(dict(database.entries(b"meta")).get(b"consistent_index", b""), "big")
                 if self._is_later(self._revision, self._index):
                     raise _LateSnapshot
@@ -128,6 +129,7 @@ class Reading:
         Raises DamagedPiece if damage precedes the target. Raises Outside if the chain ends before the target, or if the
         target's revision and log index do not belong together.
         """
+        # `mark` is the time of the latest time mark. `marked` is its log index, or 0 once a change has followed it.
         mark = self.time
         marked = 0
         with closing(self._archive.changes(self.chain)) as changes:
@@ -181,6 +183,7 @@ class Reading:
         if not marked:
             with suppress(DamagedPiece):  # the target does not depend on it
                 marked = next((change.index for change in rest if not change.events), self.chain.end.position.entry + 1)
+        # A value of 1 comes from a chain end without a log index, and proves nothing.
         if self._index < marked <= given and marked > 1:
             raise self._never_existed(f"entry {marked} came after that revision")
 
@@ -195,6 +198,7 @@ class Reading:
         return True
 
     def _is_later(self, revision: int, index: int) -> bool:
+        """Whether the state at this revision and log index comes after the target."""
         last = self._target.log_index
         return revision > self.last_revision or (revision == self.last_revision and last is not None and index > last)
 
@@ -225,6 +229,7 @@ def read(archive: Archive, target: Target, consume: Callable[[Reading], T], warn
     Raises Outside, Broken, and the errors of the archive's store and of decryption.
     """
     warn = functools.cache(warn)  # attempts repeat their warnings
+    # First try a partial listing. After any failure, use the whole one, and repeat while retention removes chains.
     with suppress(Unavailable):
         return _read(archive, archive.catalogue(target), target, consume, warn)
     for _ in range(ATTEMPTS - 1):
@@ -272,6 +277,7 @@ def _read(archive: Archive, catalogue: Catalogue, target: Target, consume: Calla
             for text in list(dict.fromkeys(map(str, harmless)))[: choice.LISTED_MAX]:
                 warn(f"{text}. It was not needed for {target}")
             return result
+    # No chain has worked. The last good point is the end of the newest usable chain before the target.
     usable = [chain for chain in catalogue.chains if chain not in unusable]
     earlier = next((chain for chain in chains if chain in usable), None)
     if earlier is not None and earlier.broken is not None:
@@ -279,6 +285,7 @@ def _read(archive: Archive, catalogue: Catalogue, target: Target, consume: Calla
     if not faults and not catalogue.damage:
         raise choice.outside(archive, catalogue, target)
     if earlier is None:
+        # Fall back to an older history, but not to one that was begun beside another, which may be a restore drill.
         drills = {conflict.newer for conflict in catalogue.conflicts}
         before = [chain for chain in usable if chain.snapshot.history < history]
         earlier = next((chain for chain in reversed(before) if chain.snapshot.history not in drills), None)

@@ -93,6 +93,7 @@ def last_writes(archive: Archive, index: Index, heads: list[StoredObject], own: 
         if history != own:
             for segment, _ in deque(archive.listed(history, position), maxlen=1):
                 signs.append((history, Stamp(segment.stored or 0.0, segment.end.time)))
+    # The last entry for a history wins, which is its latest stamp.
     return dict(sorted(signs))
 
 
@@ -114,7 +115,9 @@ def plan(
     bases = []
     youngest = math.inf
     for snapshot, stamp in stamps.items():
+        # The age is the least that the three clocks show: the cluster's, the store's and this machine's.
         age = min(present.cluster - stamp.cluster, age_in_store(stamp), now - min(stamp))
+        # A snapshot that seems older than an earlier one, or lies in the future, has a wrong time.
         if snapshot.history == own and 0 <= age <= youngest:
             youngest = age
             bases += [snapshot] if age >= seconds else []
@@ -216,6 +219,7 @@ class Retention:
         index = self._archive.index()
         files = list(self._store.list(layout.SNAPSHOTS))
         heads = list(self._store.list(layout.HEADS))
+        # With a period of 0, every snapshot with a plausible time can be a base. The oldest would free nothing.
         candidates = plan(index, last_writes(self._archive, index, heads, own), set(), own, 0.0, now).bases
         for candidate in candidates[1:]:
             if (base := self._base([candidate], set(), on_damage)) is not None:
@@ -256,6 +260,7 @@ class Retention:
         earlier = {each for each in others & clusters.keys() if each < own}
         if self._adopt or not earlier:
             return set()
+        # The first segment shows when `own` began. Without it, all earlier histories are kept.
         first = next(self._store.list(layout.segments_prefix(own)), None)
         segment = layout.parse_segment_name(first.name) if first else None
         if first is None or segment is None:
@@ -263,6 +268,7 @@ class Retention:
         rivals = set()
         for history in earlier:
             by_clusters = last[history].cluster > segment.end.time
+            # If the store's times are equal, the clusters' times decide.
             by_store = by_clusters if last[history].store == first.modified else last[history].store > first.modified
             if by_store and (by_clusters or clusters[history] != clusters.get(own)):
                 rivals.add(history)
@@ -290,6 +296,8 @@ class Retention:
         held = [each for each in expired if not remover.remove(each.manifest)]
         remover.remove_all(each.name for each in expired if each not in held)
         ended = ended - {each.history for each in held}
+        # Segments are kept from `start` on. Held snapshots directly before the base keep theirs, and so stay
+        # restorable. The chains of earlier held snapshots are marked as ended.
         start = base.point.position
         while older and older[-1] in held:
             start = older.pop().point.position
@@ -297,6 +305,7 @@ class Retention:
             if snapshot in held:
                 self._end_chain(snapshot, start)
 
+        # `present` is the store's time of the latest write to `own`, and serves as the current time.
         known = {each.history for each in index.snapshots} | {layout.parse_head_name(each.name) for each in heads}
         present = max((stored.modified for stored in heads + files if str(own) in stored.name), default=0.0)
 
@@ -305,6 +314,7 @@ class Retention:
                 return present - stored.modified > self.seconds
             return history in ended or (history == own and end < start)
 
+        # Remove the leftovers of incomplete snapshots, manifests first. Recent ones may belong to a running upload.
         complete = {name for snapshot in index.snapshots for name in (snapshot.manifest, snapshot.name)}
         remover.remove_all(
             stored.name

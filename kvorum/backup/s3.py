@@ -109,6 +109,7 @@ class S3Store(Store):
                         yield chunk
                         attempts = 0
                         started = time.monotonic()
+            # The download has failed, and `chunk` is the error from _read(). Only attempts without progress count.
             attempts += 1
             if not self._client.back_off(chunk, attempts, started):
                 raise chunk
@@ -173,6 +174,7 @@ class S3Store(Store):
         try:
             upload = self._call("write", name, "create_multipart_upload", Metadata={_LABEL: label})["UploadId"]
         except Rejected as error:
+            # 405, 501 and AccessDenied mean that multipart uploads are unsupported or forbidden.
             if error.status not in (405, 501) and error.code != "AccessDenied":
                 raise
         else:
@@ -187,6 +189,8 @@ class S3Store(Store):
             raise StoreUnavailable(f"cannot write {self.location}/{name}: {problem}") from error
 
     def _upload_parts(self, name: str, label: str, replace: bool, upload: str, part: bytes, source: BinaryIO) -> int:
+        """Send `part` and the rest of `source` as the parts of the multipart upload with the ID `upload`, and complete
+        it. Returns the object's size. After any failure, it tries to abort the upload."""
         size = 0
         part_size = len(part)
         parts: list[dict[str, Any]] = []
@@ -286,6 +290,7 @@ class S3Store(Store):
                 if entry["Key"].startswith(self._prefix + prefix) and is_name(name):
                     yield name, entry["UploadId"], entry["Initiated"].timestamp() if "Initiated" in entry else None
             following = {key: page[f"Next{key}"] for key in ("KeyMarker", "UploadIdMarker") if page.get(f"Next{key}")}
+            # Also stop if the server gives no new markers, which would repeat this page forever.
             if not page.get("IsTruncated") or following in ({}, position):
                 return
             position = following

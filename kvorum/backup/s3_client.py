@@ -91,14 +91,15 @@ class S3Client:
         self._keys: tuple[str, ...] = ()
         self._clients: dict[bool, Any] = {}
         self._is_slow = False
-        self._is_server = False
+        self._is_server = False  # whether the endpoint has ever accepted a request, even one that then failed
         self._renews_itself = False
         self._renewed_at = self._noticed_at = float("-inf")
         self._load_settings()
         self._endpoint = self._sanitized(self._clients[False].meta.endpoint_url)
 
     def call(self, action: str, operation: str, *, retry: bool = True, **arguments: Any) -> dict[str, Any]:
-        """Make a request, which must be safe to repeat. `action` completes the message "cannot ...".
+        """Make a request, which must be safe to repeat. `action` completes the message "cannot ...". With
+        `retry=False`, a temporary failure is raised at once.
 
         Raises Rejected, StoreUnavailable once the retries are used up, or another StoreError.
         """
@@ -110,6 +111,7 @@ class S3Client:
             except Exception as error:
                 failure = self.explain(action, error)
             attempts += 1
+            # The credentials may have been replaced in ~/.aws/ since they were read.
             if isinstance(failure, Rejected) and failure.status in (400, 401, 403) and self._renew_credentials():
                 continue
             if not (retry and isinstance(failure, StoreUnavailable) and self.back_off(failure, attempts, started)):
@@ -120,6 +122,8 @@ class S3Client:
         now = time.monotonic()
         patience = self.patience
         if attempts >= patience.attempts or (attempts > 1 and now - started > patience.retry_seconds):
+            # The ordinary retries are used up. Go on only to outlast the outage of a server that has been reached
+            # before.
             left = started + patience.outage_seconds - now
             if left <= 0 or not self._is_server:
                 return False
@@ -191,6 +195,7 @@ class S3Client:
             keys = tuple(each for each in credentials.get_frozen_credentials()[:3] if each)
             if keys == self._keys:
                 return False
+            # Error texts are cleared of both the old and the new credentials.
             self._secrets = [*self._keys, *keys]
             if not all(re.fullmatch(r"[ -~]+", each) for each in keys):
                 raise StoreError("the credentials for S3 contain a line break or another character that is not allowed")
@@ -199,6 +204,7 @@ class S3Client:
             raise StoreError(f"the settings for S3 are not usable: {self._sanitized(error)}") from None
         self._session = session
         self._keys = keys
+        # boto3 refreshes temporary credentials, such as a role's, by itself.
         self._renews_itself = hasattr(credentials, "refresh_needed")
         return True
 
@@ -251,6 +257,7 @@ class S3Client:
 
     def _sanitized(self, text: object) -> str:
         """The text as one short line, without credentials or control characters."""
+        # Remove the user:password@ of URLs.
         line = re.sub(r"[^\s/]*:[^\s/]*@", "", str(text))
         for secret in sorted(self._secrets, key=len, reverse=True):
             line = re.sub(rf"(?<![\w.]){re.escape(secret)}(?!\w)", "***", line)

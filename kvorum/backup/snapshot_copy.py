@@ -79,6 +79,7 @@ class Blocks:
         self._files.close()
 
     def _store_block(self) -> None:
+        """Move one block from the pending bytes to the last part, or to a new part if that one is full."""
         block = self._pending[:_BLOCK_BYTES]
         del self._pending[:_BLOCK_BYTES]
         if len(self._places) % self._blocks_per_part:

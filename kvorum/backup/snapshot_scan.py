@@ -25,6 +25,7 @@ class SnapshotScan:
         self._meta: dict[bytes, bytes] = {}
 
     def feed(self, chunk: bytes) -> None:
+        """Scan the pages that `chunk` completes, and keep the remaining bytes for the next call."""
         data = self._rest
         at = 0
         data += chunk
@@ -46,6 +47,7 @@ class SnapshotScan:
         return Position(max(self._revision, compacted), 0, int.from_bytes(self._meta[_INDEX], "big"))
 
     def _leaf(self, page: bytes, count: int) -> None:
+        # The key of a change is its revision, so a leaf's last key has the leaf's highest revision.
         if change := _CHANGE_KEY.fullmatch(_entry(page, count - 1)[0]):
             self._revision = max(self._revision, int.from_bytes(change[1], "big"))
         elif _entry(page, 0)[0] == _INDEX:  # a user or role of that name comes earlier in the file

@@ -69,6 +69,8 @@ def locate(archive: Archive, chains: list[Chain], time: float) -> Found | Beyond
         found = _Range(archive, chain, time_ms).locate()
         if found is None:
             continue
+        # If an earlier range has the time too, the result spans both, unless the earlier one has found exactly the
+        # revision at which this range begins.
         if isinstance(result, Found) and not (result.place and result.place.revision == chain.snapshot.point.revision):
             found = Found(result.first, found.last if isinstance(found, Found) else None)  # both ranges claim the time
         result = found
@@ -148,6 +150,7 @@ class _Range:
         their range is recorded in `_unmarked`.
         """
         snapshot = self._chain.snapshot
+        # A chain that covers only this segment, so that changes() reads nothing else.
         part = self._chain._replace(snapshot=snapshot._replace(point=start), end=segment.end, broken=None)
         first_mark = None
         is_unmarked = False
@@ -160,6 +163,7 @@ class _Range:
                 elif first_mark is None:
                     is_unmarked = True
         if is_unmarked:
+            # The newest time mark before these changes. If it was in their future, they could get no mark.
             standing = _last_mark(self._archive.body(previous).resume if previous else snapshot.witness)
             if standing >= _ms(start) + time_marks.BACK_MS:
                 self._unmarked[first_mark or _place(segment.end)] = _place(start)

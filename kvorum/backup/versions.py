@@ -56,6 +56,7 @@ class Versions:
                         time = change.time_ms / 1000
                     for encoded in change.events:
                         event = pb.Event.FromString(encoded)
+                        # An event shows only that the revision before its own is complete.
                         reached = max(reached, event.kv.mod_revision - 1)
                         if reached >= last:
                             return
@@ -72,7 +73,9 @@ class Versions:
         self._lease = None
         for leaf in snapshot.leaves(b"key"):
             for position, encoded in leaf:
+                # The search in the encoded bytes avoids decoding most entries.
                 if self._key in encoded and (kv := pb.KeyValue.FromString(encoded)).key == self._key:
+                    # As in etcd, the entry's key is the revision and sub-revision. A deletion has one more byte.
                     deleted = len(position) > _REVISION.size
                     self._add(_REVISION.unpack_from(position)[0], None if deleted else kv, None)
         meta = dict(snapshot.entries(b"meta"))
@@ -82,6 +85,8 @@ class Versions:
     def _apply(self, event: pb.Event, time: float, *, is_range: bool) -> None:
         kv = event.kv
         if is_range:
+            # In a range deletion, `value` is the end of the range (empty if it has none), and `lease` restricts it to
+            # that lease's keys.
             is_inside = kv.key <= self._key and (not kv.value or self._key < kv.value)
             if is_inside and self._lease is not None and kv.lease in (0, self._lease):
                 self._add(kv.mod_revision, None, time)
@@ -89,6 +94,8 @@ class Versions:
             self._add(kv.mod_revision, None if event.type == pb.Event.DELETE else kv, time)
 
     def _add(self, revision: int, kv: pb.KeyValue | None, time: float | None) -> None:
+        """Record a version of the key, or its deletion if `kv` is None. A time that is already known for this revision
+        is kept if `time` is None."""
         self._lease = None if kv is None else kv.lease
         deletion = pb.Event(type=pb.Event.DELETE, kv=pb.KeyValue(key=self._key, mod_revision=revision))
         event = deletion if kv is None else pb.Event(kv=kv)
@@ -126,6 +133,8 @@ def read(
                 reached = versions.spans[-1][1] if versions.spans else 0
                 if reached >= last:
                     break
+                # Skip a chain that adds nothing. After a damaged segment (`is_stuck`), also skip those that begin
+                # before the damage, because they would meet it again.
                 if chain.end.revision <= reached or (is_stuck and chain.snapshot.point.revision < reached):
                     continue
                 try:

@@ -184,6 +184,7 @@ class Agent:
         """
         if self._run is None or self._run.has_hole:
             self._run = self._begin()
+            # --adopt applies only to the first run.
             self._adopt = False
             self.history = self._run.history
         run = self._run
@@ -196,6 +197,7 @@ class Agent:
             self._metrics.readiness.interrupted(f"cannot continue the archive: {error.text}")
             self._run = None
             return True
+        # The buffer has turned out to end with a whole log entry, so it can be stored before this batch is added.
         if run.open_entry and response.changes and _entry_of(response.changes, 0) != run.open_entry:
             run.open_entry = None
             self._store_due(run)
@@ -203,6 +205,7 @@ class Agent:
             run.buffered_at = self._clock()
         run.buffer += response.changes
         run.fetched = response.position
+        # `complete_ms` is the time before which all acknowledged writes have been delivered, or 0 if it is unknown.
         if response.more:
             run.time = response.complete_ms / 1000 or run.time
         else:
@@ -273,6 +276,8 @@ class Agent:
         return HEAD_SECONDS
 
     def _reached(self, run: _Run, end: Point) -> None:
+        """Report `end` as the newest restorable point, unless the run has no snapshot yet or the archive has lost
+        changes."""
         with self._lock:
             if run.snapshot is not None and not run.has_hole:
                 self._metrics.restorable(end.revision, end.time)
@@ -294,6 +299,7 @@ class Agent:
         snapshot = chain.snapshot
         self._metrics.restorable(chain.end.revision, chain.end.time)
         try:
+            # Test whether the cluster can continue from the chain's end. The response itself is not needed.
             serialized = self._archive.body(chain.last).resume if chain.last else snapshot.resume
             resume = pb.ChangePosition.FromString(serialized)
             self._source.changes(resume)
@@ -360,6 +366,7 @@ class Agent:
         """Raise ArchiveError if the archive is another cluster's, or the cluster has lost its data and begun empty."""
         newest = index.snapshots[-1]
         cluster_id = now.header.cluster_id
+        # A cluster that was restored from this archive shows that in its snapshot ID, which is 0 without a restore.
         if now.snapshot_id and any(layout.restored_id(each, now.snapshot_id) == now.snapshot_id for each in known):
             return
         had_data = max([newest.point.revision] + [head.end.revision for head in index.heads.values()]) > 1
@@ -375,6 +382,8 @@ class Agent:
         )
 
     def _check_encryption(self, index: Index) -> None:
+        """Raise ArchiveError if the archive or any of its snapshots is encrypted and this agent does not encrypt, or
+        the reverse."""
         kinds = {snapshot.encrypted for snapshot in index.snapshots} | {self._archive.encrypted}
         if (not self._writer.encrypted) in kinds:
             raise self._wrong_encryption()
@@ -423,6 +432,7 @@ class Agent:
         with self._source.member() as member:
             before = member.changes(None)  # linearizable, so the member has reached `start`
             chunks = member.snapshot()
+            # Reading the first chunk makes the member fix the snapshot's content and report its size.
             chunks = itertools.chain([next(chunks)], chunks)
             time = member.changes(None).complete_ms / 1000  # the content is fixed now, however long the upload takes
             upload = self._writer.upload(run.history, start.position, chunks, member.snapshot_bytes())
@@ -466,6 +476,8 @@ class Agent:
         return ""
 
     def _note_snapshots(self, run: _Run, snapshots: list[Snapshot]) -> None:
+        """Set the run's `snapshot_times` to these snapshots, keeping the times that it already has. A new snapshot
+        restarts the interval until the next."""
         times = {each.name: run.snapshot_times.get(each.name, each.point.time) for each in snapshots}
         if times.keys() - run.snapshot_times.keys():
             run.snapshot_seen_at = self._clock()
@@ -499,6 +511,7 @@ class Agent:
         index = self._check_chain(run)
         self._report_conflicts(index)
         self._put_marker()
+        # If the run has a new snapshot, the next check stays due.
         if run.snapshot == snapshot:
             run.check_due = self._clock() + max(CHECK_SECONDS, (self._clock() - began) / CHECK_SHARE)
 
@@ -555,6 +568,7 @@ class Agent:
         is_complete = chain is not None and chain.snapshot == snapshot and chain.end.position >= stored
         if is_complete and chain and chain.listing is not None and self._archive.store.confirms(chain.listing):
             return chain
+        # A head at `stored` makes link() report a chain that ends earlier as broken.
         run.chain = chain = self._archive.link(snapshot, Head(stored, Point(stored, 0.0)))
         return chain
 

@@ -52,6 +52,7 @@ class Connector:
 
     def connect(self, endpoints: list[str]) -> Client:
         """A client that is connected and logged in. Raises KvorumError."""
+        # While the agent is stopping, use the short timeouts.
         if self._should_stop():
             self._slowness = 1
         began = monotonic()
@@ -75,6 +76,7 @@ class Connector:
             try:
                 client.hello(timeout=self.call_seconds)
             except errors.Unreachable:
+                # Keep waiting only while the member is working on the login.
                 if login is None or not login.is_awaited or self._should_stop() or monotonic() > deadline:
                     raise
             else:

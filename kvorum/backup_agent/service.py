@@ -99,6 +99,7 @@ class Service:
             pass
         self._stopping.set()
         self._source.stop()
+        # The first thread stores the latest changes, so it is awaited without a limit. The others share STOP_SECONDS.
         threads[0].join()
         deadline = time.monotonic() + STOP_SECONDS
         for thread in threads[1:]:
@@ -141,6 +142,9 @@ class Service:
             self._source.close()
 
     def _follow_step(self) -> float:
+        """Fetch one batch of changes, and return the seconds to pause before the next. The first success lets the other
+        tasks begin."""
+        # Learn how much space the members need before anything is written to the disk.
         if self._space is not None and not self._following.is_set():
             self._source.connect()  # first, so that the connector adapts its timeouts to slow machines
             with _disk_errors(self._space):
@@ -154,6 +158,8 @@ class Service:
         return 0.0 if more else POLL_SECONDS
 
     def _remove_old(self) -> None:
+        """Give up the oldest snapshot if a member needs the disk's space, and remove the expired backups if that is
+        due."""
         if (history := self._agent.history) is None:
             return
         if self._space is not None:

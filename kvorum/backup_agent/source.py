@@ -43,6 +43,11 @@ class ClusterSource:
         self._connected()
 
     def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse:
+        """Fetch the changes after `position`, or only the current position if it is None.
+
+        After an outage error the connection is closed, so that the next call finds a working member. Each timeout
+        doubles the next one, until the agent has caught up.
+        """
         try:
             response = self._connected().changes(position, timeout=self._timeout)
         except (errors.Unavailable, errors.Ambiguous) as error:
@@ -65,6 +70,7 @@ class ClusterSource:
 
     @contextmanager
     def member(self) -> Iterator[ClusterMember]:
+        # Find a working member, and then connect to it alone, so that the client cannot fail over to another.
         with self._connect(self._endpoints) as client:
             endpoint = client.via
         with self._connect([endpoint]) as client, closing(ClusterMember(client, self._stopping)) as member:
@@ -86,6 +92,7 @@ class ClusterSource:
         return self._client
 
     def _advertised(self, client: Client) -> list[str]:
+        """The members' own addresses. Those that reach one member through a load balancer (`URL#ID`) are left out."""
         members = client.member_list(linearizable=False, timeout=self._timeout).members
         via = client.via.removeprefix("tcp://")
         found = addresses(client.hello(timeout=self._timeout), members, via)
@@ -129,6 +136,7 @@ class ClusterMember:
                 yield chunk
 
     def _hold(self) -> None:
+        """Keep the member from discarding the snapshot while its download is paused. Runs in a thread until close()."""
         while not self._closed.wait(HOLD_SECONDS):
             with self._calling, suppress(errors.KvorumError):  # the next read reports a snapshot that is lost
                 is_paused = monotonic() - self._read_at >= HOLD_SECONDS

@@ -56,6 +56,7 @@ def need_of(status: pb.StatusResponse) -> Need:
     metrics = {metric.name: metric.value for metric in status.metrics}
     data = max(status.dbSizeInUse, 1)
     store = int(metrics.get("kvorum_store_size_bytes") or status.dbSize)  # members before 0.7.0 do not report it
+    # `growth` lets the store double, or grow in proportion until its data reaches the quota, whichever is less.
     growth = min(store, store * (status.dbSizeQuota - data) // data) if status.dbSizeQuota > 0 else store
     growth = max(growth, RESERVE_BYTES)
     reserved = RESERVE_BYTES + store  # members before 0.3.0 report no headroom
@@ -108,6 +109,7 @@ class MemberSpace:
                         sharing.append(needs[-1])
         if not needs:
             raise failure
+        # Remember the members' endpoints, in case the given ones are down next time.
         self._endpoints = self._given + [each.endpoint for each in entries if each.endpoint]
         sharing += [max(needs)] * silent
         self.need = Need(
