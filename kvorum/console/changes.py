@@ -60,6 +60,7 @@ def save() -> ResponseReturnValue:
 
     Every failure shows the editor again with the user's text, and so does a change of the format menu.
     """
+    # `wanted` is the choice in the format menu, and `form` the one in which the submitted text was shown.
     wanted = request.form["form"]
     form = request.form.get("shown_form", wanted)
     if form not in editor.FORMS or wanted not in editor.FORMS:
@@ -85,6 +86,7 @@ def _save(draft: Draft, value: bytes) -> ResponseReturnValue:
     """Write the value and redirect to the key's page. It shows the editor again instead if the key has changed since
     `draft.base`, or if valid JSON would become invalid and the user has not confirmed that."""
     key = draft.key or raw("prefix") + request.form.get("name", "").encode()
+    # The button "Save invalid JSON" sends the field `invalid`.
     if draft.base and "invalid" not in request.form:
         present = _present(key)
         if present.mod_revision == draft.base and (reason := editor.broken_json(present.value, value)):
@@ -92,6 +94,7 @@ def _save(draft: Draft, value: bytes) -> ResponseReturnValue:
     try:
         run(console().client, editing.save(key, value, draft.base))
     except editing.Changed as conflict:
+        # Base the draft on the other writer's version, so that saving it again overwrites that version.
         theirs = _present(key)
         lost_lease = (draft.has_lease or draft.lost_lease) and not theirs.lease
         again = Draft(key, theirs.mod_revision, draft.text, draft.form, bool(theirs.lease), lost_lease)

@@ -42,6 +42,7 @@ def chart(title: str, samples: Sequence[Sample], field: str, show: Callable[[flo
     for is_known, run in groupby(points, lambda point: point[1] is not None):
         if is_known:
             scaled = [((at - began) / seconds, (value or 0) / (highest or 1)) for at, value in run]
+            # SVG's y axis points down. The line keeps a margin of 2 units below and 6 above.
             lines.append(" ".join(f"{WIDTH * x:.1f},{HEIGHT - 2 - (HEIGHT - 8) * y:.1f}" for x, y in scaled))
     latest = points[-1][1]
     return Chart(title, "-" if latest is None else show(latest), show(highest), lines)

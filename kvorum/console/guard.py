@@ -46,6 +46,8 @@ class Guard:
         return self._application({**environ, "SCRIPT_NAME": f"/{self._secret}", "PATH_INFO": f"/{path}"}, start)
 
     def _refusal(self, environ: WSGIEnvironment, secret: str) -> str:
+        """Why the request is refused, or "" if it is admitted. `secret` is the first part of its path. Only a GET or
+        HEAD may lack the Origin header."""
         host = environ.get("HTTP_HOST", "")
         if not _LOOPBACK.fullmatch(host):
             return "The console responds only as 127.0.0.1 or localhost."

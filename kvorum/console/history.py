@@ -62,6 +62,9 @@ class Changes(NamedTuple):
 
 
 def _versions(client: Client, key: bytes, revision: int, check: Callable[[], None]) -> Versions:
+    """Read one page of the key's versions, from `revision` backwards, each with its difference from the one before.
+    `check` is called for each version, and can raise to abandon the read."""
+    # One extra version gives the old value for the last difference, and the start of the next page.
     history = client.history(key, limit=PAGE_VERSIONS + 1, revision=revision)
     earlier = [*(version.value for version in history.versions[1:]), None]
     steps = []
@@ -132,6 +135,7 @@ def plan() -> ResponseReturnValue:
 
 
 def _review_of_undo() -> review.Review:
+    """Plan the undo that the URL describes: of the revisions in its parameter `change`, or else back to `rev`."""
     shared = console()
     keys = selection()
     try:

@@ -66,6 +66,7 @@ def level() -> str:
     revision = number("rev")
     page = _lister(shared.client, shared.is_etcd, epoch()).page(prefix, raw("from"), revision)
     usage = None
+    # The sizes of folders are available only from kvorum, and only for the present.
     if page.rows and not (shared.is_etcd or revision):
         folder = folder_of(prefix)
         usage = throttled(("usage", folder), partial(listing.usage, shared.client, folder), USAGE_SECONDS)
@@ -84,6 +85,7 @@ def one() -> str:
     client = console().client
     key = required_key()
     revision = number("rev")
+    # Read only the key's revision first, so that an unchanged value comes from the cache.
     kv = next(iter(client.get_response(key, revision=revision, keys_only=True).kvs), None)
     if kv is not None:
         kv = _with_value(client, key, kv.mod_revision, revision, epoch())
@@ -127,6 +129,7 @@ def exporting() -> ResponseReturnValue:
     client = console().client
     prefix = raw("prefix")
     revision = number("rev")
+    # Put the current revision into the URL, so that the download and each refresh of this page use the same one.
     if not revision:
         header = run(client, newest(txn.prefix_range(prefix)[0]))
         return redirect(link("keys.exporting", prefix=prefix, rev=header.revision, format=_format()))

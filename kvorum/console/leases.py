@@ -100,6 +100,7 @@ class Reader:
         ids = self._client.leases()
         without_keys = []
         responses = self._responses([api.get_lease_info(id) for id in ids])
+        # If the user may not read a lease's keys, ask for that lease again without them.
         for id, info in zip(ids, responses, strict=True):
             if info is None:
                 without_keys.append(api.get_lease_info(id, keys=False))
@@ -111,6 +112,8 @@ class Reader:
             yield info, False
 
     def groups(self, keys: list[bytes]) -> Iterator[Group]:
+        """Read these keys, which are named after their leases, and yield a group for each of their folders. A group is
+        a lock if none of its keys has a value other than a lock's tag, and it is not a barrier."""
         folders = defaultdict(list)
         responses = self._responses([api.get_response(key) for key in keys])
         for response in filter(None, responses):
@@ -131,6 +134,7 @@ class Reader:
                 yield group
                 continue
             kv = response.kvs[0]
+            # An entry that was created before the oldest existing key has been deleted since it was read.
             remaining = [entry for entry in group.entries if entry.revision >= kv.create_revision]
             released = len(group.entries) - len(remaining)
             yield group._replace(oldest=kv.key, entries=remaining, total=group.total - released)
@@ -141,6 +145,7 @@ def _overview(client: Client, check: Callable[[], None]) -> Overview:
     leases = []
     named = []
     for info, has_keys in reader.infos():
+        # Skip a lease that has ended since it was listed.
         if info.TTL < 0 and not info.grantedTTL:
             continue
         keys = sorted(info.keys)

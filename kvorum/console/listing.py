@@ -123,6 +123,7 @@ class Lister:
                     level, separator, _ = kv.key[len(prefix) :].partition(b"/")
                     name = prefix + level + separator
                     yield name
+                    # The next name is after all keys of this subfolder, or after this key.
                     start = txn.prefix_end(name) if separator else name + b"\0"
                     skipped = 0
 

@@ -89,6 +89,8 @@ class Review:
             self.progress = (done, total)
 
         try:
+            # The user has seen the plan's conflicts, so those keys are skipped. A new conflict still stops the plan,
+            # unless `skip_conflicts` is set.
             self.plan._accept_known_conflicts()
             self.plan.apply(skip_conflicts=skip_conflicts, progress=note)
         except Exception as error:  # _state() shows or raises it
@@ -114,6 +116,7 @@ def respond(make: Callable[[], Review]) -> ResponseReturnValue:
 
 def _show(make: Callable[[], Review], changed: str = "") -> str:
     """Make a new plan, keep it, and render its page. `changed` says why the user is asked again."""
+    # Take the epoch first, so that _confirm() also notices a restore that happens while the plan is made.
     began_in = epoch()
     review = make()
     review.epoch = began_in
@@ -128,6 +131,7 @@ def _show(make: Callable[[], Review], changed: str = "") -> str:
         raise
     with _lock:
         _reviews[review.id] = review
+        # Keep the running plans, and the newest REVIEWS_MAX of the others.
         for old in [kept for kept in _reviews.values() if not kept.is_running][:-REVIEWS_MAX]:
             _reviews.pop(old.id).plan.close()
     return page
@@ -148,6 +152,7 @@ def _confirm(id: str, *, skip_conflicts: bool, accepts_rewrites: bool) -> None:
             _reviews.pop(id).plan.close()
             return
         if isinstance(review.plan, DeletionPlan):
+            # The user's choice to delete the listed keys even if their values have changed since.
             review.plan.accepts_rewrites = accepts_rewrites
         review.error = None
         review.progress = (0, review.plan.remaining)
@@ -229,5 +234,6 @@ def _outcome(review: Review) -> str:
     notice: dict[str, Any] = {f"undo_{name}": value for name, value in parameters_of(keys).items()}
     notice.update(skipped=sum(counts.values()) - count, applied=1, written=_undoable(plan))
     if review.is_deletion:
+        # The deleted keys are gone, so show the folder that contained them.
         return link("keys.level", prefix=folder_of(keys.key if keys.exact else keys.key[:-1]), deleted=count, **notice)
     return link("keys.one" if keys.exact else "keys.level", **parameters_of(keys), restored=count, **notice)

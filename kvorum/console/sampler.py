@@ -43,6 +43,8 @@ def _sample(before: Survey, now: Survey) -> Sample:
     changes = [Change(earlier.get(member.id), member) for member in now.members]
     writes = _known(change.per_second("etcd_mvcc_put_total", "etcd_mvcc_delete_total") for change in changes)
     reads = _known(change.per_second("etcd_mvcc_range_total") for change in changes)
+    # Every member applies every write, so the highest rate is the cluster's. Each read is served by one member, so
+    # those rates add up.
     return Sample(
         time.time(),
         max(writes, default=None),
@@ -91,6 +93,8 @@ class Sampler:
             self._wanted.clear()
 
     def _survey(self) -> None:
+        """Survey the cluster once, and append a sample. After a failure the sample is empty, which leaves a gap in the
+        charts."""
         try:
             now = self._surveyor.survey()
         except errors.KvorumError as error:

@@ -36,11 +36,13 @@ def results() -> str:
     """
     text = raw("text")
     try:
+        # The search form sends the prefix in hexadecimal, as `encoded`, because a form cannot hold arbitrary bytes.
         prefix = bytes.fromhex(raw("encoded").decode()) or raw("prefix")
         pattern = Pattern(text, ignore_case=True)
     except ValueError as error:
         abort(400, f"Cannot search: {error}.")
     search = Search(console().client, pattern, prefix, number("pinned") or number("rev"), raw("from"))
+    # The number of matches that still fit on the current page.
     limit = PAGE_MATCHES - number("found") % PAGE_MATCHES
     rows, is_complete = _step(search, pattern, limit)
     state = {

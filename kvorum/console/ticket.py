@@ -45,6 +45,7 @@ def _peer_user(environ: WSGIEnvironment) -> int | None:
     if environ["REMOTE_ADDR"] != "127.0.0.1":
         return None
     ends = [f"{_LOOPBACK}:{int(environ[port]):04X}" for port in ("REMOTE_PORT", "SERVER_PORT")]
+    # In /proc/net/tcp, fields 1 to 3 are the local address, the remote address and the state, and field 7 is the owner.
     for fields in map(str.split, SOCKETS.read_text().splitlines()):
         if fields[1:4] == [*ends, _ESTABLISHED]:
             return int(fields[7])

@@ -158,11 +158,13 @@ class Copier:
         if found.header.cluster_id == head.header.cluster_id:
             raise Stop("the source and the target are the same cluster")
         fresh = Position(head.header.cluster_id, head.header.revision, self.start, self.position.writer)
+        # On a repeated call, the position in the target must still be this copier's.
         if self._began and (not found.kvs or Position.decode(found.kvs[0].value).writer != fresh.writer):
             raise Stop(TAKEN_OVER)
         if found.kvs:
             self._saved = found.kvs[0].value
             position = self._taken_over(Position.decode(self._saved), fresh)
+            # `overwrite` discards the stored progress only in the first call, not when resuming after an error.
             if overwrite and not self._began:
                 position = fresh
         else:
@@ -172,6 +174,7 @@ class Copier:
         self.keys = self.left = head.count
         self._write({}, position)
         self._began = True
+        # A lease that expired at the target while no copier ran has taken copied keys with it.
         if self.position.next != self.start and self.leases.lost():
             self._start_over()
 
@@ -225,6 +228,7 @@ class Copier:
             if self.position.next is not None:
                 self._copy(self.position.next)
         except (errors.Compacted, errors.LeaseNotFound):
+            # The source has compacted changes that are needed, or the target has lost a lease and its keys.
             self._start_over()
 
     def keep_leases(self) -> None:
@@ -272,12 +276,14 @@ class Copier:
             if not self._has_arrived(wait):
                 break
             revision, events = self._arrived[0]
+            # Changes of keys that are not copied yet are dropped: their pages will be read at this revision or later.
             news = {
                 event.key: None if isinstance(event, DeleteEvent) else event.kv
                 for event in events
                 if self._is_copied(event.key)
             }
             size += sum(len(key) + (len(kv.value) if kv else 0) for key, kv in news.items())
+            # A revision that would overfill this transaction stays for the next step.
             if changes and (size > STEP_BYTES or len(changes) + len(news) > STEP_KEYS):
                 break
             self._arrived.popleft()
@@ -287,6 +293,7 @@ class Copier:
             changes |= news
             position = position._replace(revision=revision)
             wait = 0
+        # Without changes, the position is stored only every SAVE_SECONDS, and otherwise advances in memory.
         if changes or self.clock() > self._saved_at + SAVE_SECONDS:
             self._write(changes, position)
         else:
@@ -367,6 +374,7 @@ class Copier:
                 ) from None
             keys = list(changes)
             half = len(keys) // 2
+            # Only the second half advances the position, so a crash between the two repeats both.
             self._write({key: changes[key] for key in keys[:half]}, self.position)
             self._write({key: changes[key] for key in keys[half:]}, position)
 

@@ -91,6 +91,8 @@ def _serves_grpc_at(url: Url, address: str, seconds: float) -> bool:
                 raise
             except (ConnectionError, ssl.SSLError):
                 return False
+            # An HTTP/2 server begins with a SETTINGS frame. Byte 3 is the frame's type, and byte 0 the highest byte of
+            # its length, which is 0 below 64 KiB.
             if first_header[3:4] != _SETTINGS_FRAME or first_header[0]:
                 return False
             connection.receive_data(first_header)
@@ -123,6 +125,8 @@ def _response_headers(connection: H2Connection, line: socket.socket, reader: Buf
 
 
 def _is_grpc(url: Url, headers: dict[bytes, bytes]) -> bool:
+    """Whether these response headers come from a server that serves etcd's gRPC API. Raises Unavailable if they come
+    from a learner, or show a proxy's outage."""
     if b"learner" in headers.get(b"grpc-message", b""):
         raise errors.Unavailable(f"{url.address} is a learner")
     if headers.get(b"content-type", b"").startswith(b"application/grpc"):

@@ -43,7 +43,8 @@ SMALL_SECONDS_MAX = 20.0
 LARGE_SECONDS_MAX = 640.0
 """The longest timeout for an upload or a page of keys. A page of 4 MiB needs that on a link of 64 kbit/s."""
 UPLOAD_BYTES = 16 << 10
-"""The size from which a request counts as an upload."""
+"""The size from which a request counts as an upload, whose timeout can grow to LARGE_SECONDS_MAX instead of
+SMALL_SECONDS_MAX."""
 ATTEMPTS_MIN = 3
 BATCH = 128
 """The number of requests that are in flight together, and share a timeout."""
@@ -112,6 +113,8 @@ class Etcd(Store):
             self._api = None
 
     def _call_batch(self, method: Method, requests: Sequence[Message]) -> list[Any]:
+        """Send the requests with retries, and return a response or a refusal for each. Raises Refused if etcd requires
+        a user and none was given, or if a response comes from another cluster than the earlier ones."""
         kind = _Kind(method, any(map(_is_large, requests)))
         responses = self._retry(kind, lambda api, seconds: api.calls(method, requests, seconds))
         for response in responses:

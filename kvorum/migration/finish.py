@@ -63,6 +63,8 @@ class _Writes:
         self.last_at = self._clock()
 
     def note(self, event: Event) -> None:
+        """Count a change of the source. `_overdue` is set by a put that comes more than PATIENCE_SECONDS after the
+        first put."""
         self.last_at = self._clock()
         if event.key in self._counts or len(self._counts) < COUNTED_MAX:
             self._counts[event.key] += 1
@@ -107,6 +109,7 @@ def finish(
             copier.step(STEP_SECONDS)
             show(writes.check())
         _follow(copier, show)
+        # The comparison counts only if catching up after it writes nothing, and the source has stayed quiet.
         changed = copier.changed
         report = _compare(copier, show)
         _follow(copier, show)
@@ -186,6 +189,7 @@ def _differences(source: Keys, target: Keys) -> Iterator[str]:
 
 
 def _leases(copier: Copier, ids: set[int]) -> Iterator[str]:
+    """Yield a description of each of these leases whose granted TTL is shorter in the target than in the source."""
     stores = copier.source, copier.target
     source, target = ({lease.ID: lease for lease in copier.leases.times(store, ids)} for store in stores)
     for id in sorted(ids):

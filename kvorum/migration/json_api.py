@@ -84,6 +84,7 @@ class JsonApi:
     def calls(self, method: Method, requests: Sequence[Message], seconds: float) -> list[Any]:
         """Send the requests, and return a response or a refusal for each.
         `seconds` limits each silence of the server."""
+        # Each request is one HTTP request, except for lease renewals, which are sent in groups.
         if method != Method.LEASE_KEEP_ALIVE and len(requests) == 1:
             return [self._call(method, seconds, requests[0])]
         with ThreadPoolExecutor(CONNECTIONS) as pool:
@@ -95,10 +96,12 @@ class JsonApi:
     def feed(self, revision: int, seconds: float) -> Feed:
         watch = Watch(ALL, ALL, start_revision=revision)
         create = watch.create(broadcast=False)
+        # Fragments are slow in etcd, so they are requested only once it has refused a large response (_feed_failed()).
         request = pb.WatchRequest.FromString(create if self._limits_responses else without_fragments(create))
         connection = self._url.http_connection(seconds)
         try:
             connection.request("POST", _PATHS[Method.WATCH], text_of(request).encode(), self._headers)
+            # Take the socket now, because getresponse() can detach it from the connection.
             sock = connection.sock
             response = connection.getresponse()
             if response.status == 200:
@@ -166,6 +169,8 @@ class JsonApi:
                     raise errors.Unavailable(error.text) from None
 
     def _post_as_user(self, path: str, body: bytes, seconds: float) -> bytes:
+        """Send a request with the current auth token. If etcd refuses it for a reason that a login can fix, and there
+        is a user, log in and send it once more."""
         try:
             return self._exchange(path, body, seconds)
         except _FIXED_BY_LOGIN:
@@ -228,6 +233,7 @@ class _Feed:
         except queue.Empty:
             if not self._has_received:
                 return None
+            # A large response is still arriving. An empty one tells the copier that the feed is not silent.
             self._has_received = False
             return WatchResponse(pb.ResponseHeader(), ())
         if isinstance(found, KvorumError):
@@ -237,6 +243,7 @@ class _Feed:
     def close(self) -> None:
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)  # ends the thread's read
+        # Drain the queue, because the thread may be blocked on it.
         while self._thread.is_alive():
             with suppress(queue.Empty):
                 self._unread.get(timeout=0.01)
@@ -249,6 +256,7 @@ class _Feed:
                 answer = _result(line, pb.WatchResponse)
                 if answer.canceled:
                     raise errors.Compacted if answer.compact_revision else errors.Unavailable(answer.cancel_reason)
+                # Skip the confirmation of the watch. take() joins fragments, and returns None until the last one.
                 if not answer.created and (taken := self._watch.take(answer, len(line))) is not None:
                     self._unread.put(taken[0])
             raise errors.ConnectionLost("the watch has ended")
@@ -258,6 +266,8 @@ class _Feed:
             self._unread.put(errors.ConnectionLost(f"the watch has ended: {str(error) or type(error).__name__}"))
 
     def _lines(self) -> Iterator[bytes]:
+        """Yield the lines of the streamed response. `_has_received` shows meanwhile whether a line has arrived only in
+        part."""
         line = bytearray()
         while piece := self._response.read1(READ_BYTES):
             *ends, rest = piece.split(b"\n")

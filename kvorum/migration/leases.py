@@ -91,7 +91,8 @@ class Leases:
                     self._confirmed(lease.ID, sent_at, lease.grantedTTL)
 
     def renew(self, *, everything: bool = False) -> None:
-        """Renew the leases that are due, or all. Those that the target has lost go into `expired` or `revoked`."""
+        """Renew the leases that are due or, with `everything`, also those that are not. Leases that the target has lost
+        go into `expired` or `revoked`, and are not renewed again."""
         sent_at = self._clock()
         lost = self.expired | self.revoked
         due = [id for id, at in self._renew_at.items() if (everything or at <= sent_at) and id not in lost]
@@ -119,6 +120,7 @@ class Leases:
         self.forget()
         self._renew_at = dict.fromkeys(self.listed(), self._clock())
         self.renew()
+        # forget() has cleared `_safe_until`, so every lease that the target lacks counts as expired.
         missing = set(self.expired)
         found = any(lease.keys for lease in self.times(self._source, missing, keys=True))
         self._retain(self._renew_at.keys() - missing)  # the next step grants them

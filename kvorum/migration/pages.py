@@ -55,6 +55,7 @@ class Pages:
         """
         ours = self._page(self._source, start, source_revision)
         theirs = self._page(self._target, start, target_revision)
+        # Adapt the next page's limit: aim for BYTES_MAX at this page's average size, and grow at most fourfold.
         size = sum(len(kv.key) + len(kv.value) for kv in ours.kvs) // max(len(ours.kvs), 1)
         self._limit = max(1, min(KEYS_MAX, 4 * self._limit, BYTES_MAX // max(size, 1)))
         ends = [page.kvs[-1].key + b"\0" for page in (ours, theirs) if page.more]

@@ -97,8 +97,8 @@ def call_all(
     timeout: float | None = None,
     idempotent: bool = False,
 ) -> list[Any]:
-    """Send all requests at once, and return the response or the refusal for each, in their order. Raises Unavailable or
-    Ambiguous if one has no response."""
+    """Send all requests at once, and return the response or the refusal for each, in their order. With `idempotent`,
+    the client may send a request again after a failure. Raises Unavailable or Ambiguous if one has no response."""
     payloads = [request.SerializeToString() for request in requests]
     pending = [client.submit(method, payload, timeout=timeout, idempotent=idempotent) for payload in payloads]
     responses: list[Any] = []
