@@ -29,6 +29,7 @@ def ignored(argument: str, reason: str) -> None:
 
 
 def _warn_caller(text: str, category: type[Warning]) -> None:
+    """Emit a warning that is attributed to the first stack frame outside kvorum."""
     level = 1
     for frame, _ in traceback.walk_stack(sys._getframe()):
         if frame.f_code.co_filename.startswith("<frozen importlib"):

@@ -40,8 +40,11 @@ def next_block(seconds: float) -> float:
 
 
 def wait(ending: Ending, timeout: float | None) -> None:
+    """Block until the lease or lock has ended, or for at most `timeout` seconds. Raises RuntimeError in a forked
+    child."""
     ending.check_process()
     until = float("inf") if timeout is None else monotonic() + timeout
+    # The lock serves as a signal: it is held until the Ending releases it.
     waiter = threading.Lock()
     waiter.acquire()
     ending.listen(waiter.release)
@@ -53,6 +56,7 @@ def wait(ending: Ending, timeout: float | None) -> None:
 
 
 async def wait_in_loop(ending: Ending) -> None:
+    """Wait in an asyncio task until the lease or lock has ended. Any thread may report the end."""
     import asyncio  # lazily, to keep the import of the synchronous client fast
 
     ending.check_process()

@@ -684,6 +684,7 @@ _DEFINITE: frozenset[int] = frozenset(
 
 
 def _table(base: type[KvorumError]) -> dict[tuple[int, str], type[KvorumError]]:
+    """The subclasses of `base`, at any depth, that define their own text, by (code, text)."""
     classes: dict[tuple[int, str], type[KvorumError]] = {}
     for cls in base.__subclasses__():
         if "text" in vars(cls):

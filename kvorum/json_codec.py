@@ -136,6 +136,7 @@ def filling(message: Message, text: bytes) -> Iterator[None]:
 
     The generator yields before each value is converted. Its first step parses the whole text.
     """
+    # Estimate the number of values before parsing, which cannot be paused.
     if len(text) > VALUES_MAX and text.count(b",") + text.count(b"[") + text.count(b"{") > VALUES_MAX:
         raise BadJson("json: too many values")
     decoded = text.decode("utf-8", "replace").lstrip(" \t\r\n")
@@ -234,11 +235,14 @@ def _fields(message: Message) -> dict[str, Field]:
 
 
 def _scalar(field: Field, value: Any) -> Any:
+    """Convert a decoded JSON value for a field that is not a message. Raises BadJson if it does not fit the field's
+    type."""
     if field.type == FieldDescriptor.TYPE_BYTES:
         return _bytes(value)
     if field.type == FieldDescriptor.TYPE_STRING:
         if not isinstance(value, str):
             _mismatch(value, "string")
+        # Replace unpaired surrogates, which JSON's escapes can express but UTF-8 cannot.
         return value.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
     if field.type == FieldDescriptor.TYPE_BOOL:
         if not isinstance(value, bool):
@@ -264,6 +268,8 @@ _INTEGER = re.compile(r"-?[0-9]{1,20}")
 
 
 def _integer(value: Any, name: str, least: int, most: int) -> int:
+    """Convert a JSON number or a string of digits to an integer from `least` to `most`. A float must be whole, and
+    small enough to be exact. `name` is Go's name of the type, for the text of BadJson."""
     number = value
     if isinstance(value, str):
         if not _INTEGER.fullmatch(value):
@@ -289,6 +295,7 @@ def _bytes(value: Any) -> bytes:
     if not isinstance(value, str):
         _mismatch(value, "[]uint8")
     value = value.replace("\n", "").replace("\r", "")  # as in Go: many tools break the lines
+    # Padding is valid only if it is one or two characters that complete a group of four.
     bare = value.rstrip("=") if len(value) % 4 == 0 else value
     wrong = _NOT_BASE64.search(bare)
     if wrong or len(bare) % 4 == 1 or len(value) - len(bare) > 2:
@@ -334,6 +341,7 @@ class JsonSplitter:
                 begin = self._at = _SPACE.match(buffer, self._at).end()  # type: ignore[union-attr]  # always matches
                 if begin < len(buffer) and buffer[begin] not in b"{[":
                     raise BadJson(f"invalid character '{chr(buffer[begin])}' looking for beginning of value")
+            # Jump to the next quote or bracket or, within a string, to the next quote or backslash.
             mark = (_IN_STRING if self._quoted else _MARKS).search(buffer, self._at)
             if mark is None:
                 self._at = len(buffer)

@@ -163,6 +163,7 @@ class Keyring:
 
         Returns None if the file is unreadable, or if its owner differs from that of the file that was in use before.
         """
+        # Each result is (key, owner's user ID), or None.
         found = read_node_key(path)
         used = read_node_key(self._used_file)
         if found is None or (used is not None and used[1] != found[1]):

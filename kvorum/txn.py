@@ -217,7 +217,10 @@ def put(
     ignore_value: bool = False,
     ignore_lease: bool = False,
 ) -> pb.RequestOp:
-    """A put operation. Its response is a PutResponse."""
+    """A put operation, with the arguments of Client.put(). Its response is a PutResponse.
+
+    With `ignore_value` the key keeps its value, and with `ignore_lease` its lease.
+    """
     request = put_request(key, value, lease, prev_kv, ignore_value=ignore_value, ignore_lease=ignore_lease)
     return pb.RequestOp(request_put=request)
 

@@ -538,6 +538,7 @@ def decode(batch: bytes, records_max: int = 0, bytes_max: int = BATCH_BYTES_MAX)
     size = len(batch)
     if size > bytes_max:
         raise MalformedBatch(f"batch of {size} bytes is over the limit of {bytes_max}")
+    # Count the records before building them, but only in a batch that is large enough to have too many.
     if records_max and size > records_max * HEADER.size:
         _count(batch, records_max)
     records = []

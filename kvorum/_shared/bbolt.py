@@ -66,9 +66,11 @@ class Database:
 
     def __init__(self, read: Read, size: int) -> None:
         self._read = read
+        # The second meta page begins at the page size, which is not known yet, so every size is tried.
         metas = [meta for at in (0, *_PAGE_SIZES) if (meta := self._meta(at))]
         if not metas:
             raise Damaged("invalid database: it is not a bbolt database, or its beginning is damaged")
+        # The meta page with the highest transaction ID is the current one.
         _, self._page_bytes, root, self._end = max(metas)
         if self.size > size:
             raise Damaged(f"file size too small: it is cut off after {size} of {self.size} bytes")
@@ -107,6 +109,7 @@ class Database:
             return
         root, _ = BUCKET_VALUE.unpack_from(value)
         last = b""
+        # A root page of 0 means that the bucket's only leaf is stored inline, after its header.
         pages = self._leaves(root) if root else _inline(value[BUCKET_VALUE.size :])
         for page, flags, count in pages:
             entries = _elements(page, flags, count, 0)
@@ -136,6 +139,8 @@ class Database:
 
     def _leaves(self, root: int) -> Iterator[tuple[bytes, int, int]]:
         """Yield (page, flags, element count) for each leaf of the tree at `root`."""
+        # A depth-first walk: `path` has the unvisited pages of each level. `left` counts down the file's pages, so that
+        # a reference cycle ends.
         path = [iter([root])]
         left = self._end
         while path:

@@ -50,10 +50,12 @@ def seconds(text: str) -> float:
       ValueError: it is ambiguous, or too long. The message continues a sentence that begins with the text.
     """
     rest = " ".join(text.split())
+    # Rewrite ISO 8601 in the ordinary form: P1DT10M becomes 1d10m.
     if iso := re.fullmatch(_ISO_8601, rest.upper()):
         rest = (iso[1] + (iso[2] or "")).lower()
     total = 0.0
     position = 0
+    # The loop runs at least once, so that an empty text is refused.
     while position < len(rest) or not position:
         part = _PART.match(rest, position)
         if part is None:
@@ -63,8 +65,10 @@ def seconds(text: str) -> float:
             raise ValueError("is ambiguous: write minutes as m, and months in days, such as 30d")
         if unit.lower() not in _UNITS:
             raise NoDuration
+        # A comma before three digits can separate either thousands or decimals.
         if re.fullmatch("[0-9]+,[0-9]{3}", number):
             raise ValueError(f"is ambiguous: write {number.replace(',', '')} or {number.replace(',', '.')}")
+        # The words "a", "an" and "one" count as 1.
         total += (1 if number[0].isalpha() else float(number.replace(",", "."))) * _UNITS[unit.lower()]
         position = part.end()
     if total > (_YEARS_MAX + 1) * _UNITS["y"]:

@@ -57,6 +57,7 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
     and the two around `time_ms` matter.
     """
     kept = _turning_points(marks, time_ms)
+    # An infinite time at each end ensures that there is at least one crossing.
     places = [end, *(place for place, _ in kept), end]
     times = [-math.inf, *(time for _, time in kept), math.inf]
     # The indexes at which the marks pass `time_ms`: upwards (the crossings), and downwards between two crossings.
@@ -71,6 +72,8 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
         if rival == best:
             continue
         low, high = times[rival - 1], times[rival]
+        # The rival is an excursion if the marks still ascend without the run between it and the nearest step down on
+        # the side of `best`.
         is_excursion = low <= times[downs[number]] if rival < best else times[downs[number - 1] - 1] <= high
         if not (is_excursion and low <= before and after <= high and (low, high) != (before, after)):
             first, last = ups[0], ups[-1]
@@ -91,7 +94,8 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
 def _turning_points(marks: Iterable[tuple[Place, int]], time_ms: int) -> list[tuple[Place, int]]:
     """Reduce `marks` to those that cut() needs.
 
-    These are the first, the last, and the two on either side of each decrease and of each crossing of `time_ms`.
+    These are the first, the last, and the two on either side of each crossing of `time_ms` and of each decrease by
+    BACK_MS or more. A smaller decrease is ignored: that mark gets the time of the one before it.
     """
     kept: list[tuple[Place, int]] = []
     is_needed = True  # whether the newest kept mark stays, whatever follows
@@ -99,6 +103,7 @@ def _turning_points(marks: Iterable[tuple[Place, int]], time_ms: int) -> list[tu
         is_turn = True
         if kept:
             previous = kept[-1][1]
+            # A small decrease is a delay between members, not a wrong clock.
             if previous - BACK_MS < time < previous:
                 time = previous
             is_turn = time < previous or previous <= time_ms < time

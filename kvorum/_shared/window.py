@@ -38,5 +38,6 @@ class Window:
         self._round_trip = min(self._round_trip, seconds)
         queue_seconds = min(max(self._round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
         self.size = min(self.size + 1, self._size_max)
+        # Limit the window to the pieces that the measured rate (`size` per `seconds`) moves in the wanted time.
         if seconds > self._round_trip + queue_seconds / 2:  # a doubled window would queue for too long
             self.size = min(self.size, math.ceil(size * (self._round_trip + queue_seconds) / seconds))

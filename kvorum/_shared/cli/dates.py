@@ -124,6 +124,7 @@ def instant(words: str, now: float) -> float:
         pass
     name = text.take(r"\b[a-z]{1,5}\b")
     word = relative[0] if relative else ""
+    # Refuse leftovers, a relative word beside a date, "last" without a weekday, and "today" or "yesterday" with one.
     if text.rest.strip() or (word and numeric) or (word and (word == "last") != (weekday is not None)):
         raise NoDate
     if not clock and not numeric:
@@ -140,6 +141,7 @@ def instant(words: str, now: float) -> float:
     try:
         calendar_day = _day(numeric, word, weekday, today)
         moment = datetime(calendar_day.year, calendar_day.month, calendar_day.day, *_clock(clock), tzinfo=zone)
+        # Around a clock change, the two values of `fold` give different Unix times.
         readings = sorted({moment.replace(fold=fold).timestamp() for fold in (0, 1)})
     except (ValueError, OverflowError) as error:
         raise ValueError(f"is not a time: {error}") from None
@@ -195,6 +197,7 @@ def _day(numeric: tuple[int | None, int, int] | None, word: str, weekday: int | 
 
 
 def _clock(clock: re.Match[str] | None) -> tuple[int, int, int, int]:
+    """The hour (0 to 23), minute, second and microsecond of a matched time of day. Without one, it is midnight."""
     if clock is None:
         return 0, 0, 0, 0
     hour = int(clock["hour"])
@@ -209,6 +212,7 @@ def _clock(clock: re.Match[str] | None) -> tuple[int, int, int, int]:
 
 def _zone(offset: re.Match[str] | None, name: str, region: str) -> tzinfo | None:
     """The time zone that an offset, an abbreviation or a region names. None is the local zone."""
+    # An abbreviation that this machine's zone uses means that zone, unless it is a name for UTC, such as GMT.
     is_local = name in map(str.lower, time.tzname) and _HOURS.get(name) != 0
     if name and not (is_local or name in _HOURS or name in _SHARED_NAMES):
         raise ValueError(f"is not a time: {name.upper()} is no known zone. Write an offset such as +01:00")
@@ -238,6 +242,7 @@ def _only_reading(readings: list[float], moment: datetime, local_name: str) -> f
 
     `local_name` is the local zone's abbreviation, if one was given. Raises ValueError unless exactly one time fits.
     """
+    # A time of day that a clock change skips turns into another when it is converted back.
     shown = {reading: datetime.fromtimestamp(reading, moment.tzinfo).astimezone(moment.tzinfo) for reading in readings}
     real = [reading for reading in readings if shown[reading].time() == moment.time()]
     if not real:

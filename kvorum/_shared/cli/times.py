@@ -51,6 +51,7 @@ def _instant(text: str, now: float) -> float:
             raise ValueError(f"is not a time, but a number: write @{text} for Unix time, or an age such as {text}m")
         return float(f"{number[2]}.{number[3] or 0}") / _EPOCH_UNITS.get(len(number[2]), 1)
     try:
+        # An age can be written as "10m", "10m ago", "-10m" or "now - 10m".
         return now - durations.seconds(re.sub(r"(?i)^(now ?)?- ?| ago$", "", text))
     except durations.NoDuration:
         return dates.instant(text, now)

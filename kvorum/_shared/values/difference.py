@@ -66,10 +66,12 @@ def _hunks(old: bytes | None, new: bytes | None, limit: int) -> Iterator[list[Ro
     if is_binary or _has_long_line(before + after):
         structures = [None if value is None else view.structure(value) for value in (old, new)]
         first, second = (found.text.encode().split(b"\n") if found else [] for found in structures)
+        # Compare by structure only if each existing value has one, and the two differ in more than layout.
         if first != second and (first or old is None) and (second or new is None):
             kind = next(found.kind for found in structures if found)
             note = Row("note", f"as formatted {kind}, without differences in layout")
             hunks = _line_hunks(first, second, limit)
+            # The note is part of the first change. A created or deleted key has nothing to compare, and gets no note.
             return chain([[note, *next(hunks)]], hunks) if first and second else hunks
     return _excerpts(old, new, _visible) if is_binary else _line_hunks(before, after, limit)
 
@@ -116,6 +118,7 @@ def _context(lines: list[bytes]) -> list[Row]:
 
 
 def _replacement(removed: list[bytes], added: list[bytes], limit: int) -> list[Row]:
+    """The rows for the removed and then the added lines of one change, at most `limit` lines of each."""
     rows = []
     sides: dict[_Kind, list[bytes]] = {"removed": removed, "added": added}
     for kind, lines in sides.items():
@@ -133,6 +136,7 @@ def _excerpts(
 
     `spell` turns bytes into text. `place`, such as " from line 7", is appended to the note that gives the byte offset.
     """
+    # Short values, and the value of a created or deleted key, count as one change.
     if old is None or new is None or max(len(old), len(new)) <= LINE_BYTES:
         parts = iter([(slice(0, len(old or b"")), slice(0, len(new or b"")))])
     else:
@@ -147,6 +151,8 @@ def _excerpts(
 
 
 def _excerpt(kind: _Kind, value: bytes, part: slice, spell: Callable[[bytes], str]) -> list[Row]:
+    """The row that shows `part` of `value` with some bytes around it, and a note if `part` is too long to show
+    whole."""
     start = view.character_start(value, max(part.start - CONTEXT_BYTES, 0))
     stop = view.character_start(value, min(part.stop + CONTEXT_BYTES, start + CHANGE_BYTES))
     text = spell(value[start:stop])
@@ -173,6 +179,7 @@ def _code_points(rows: list[Row]) -> list[Row]:
 
 
 def _visible(raw: bytes) -> str:
+    """The bytes as printable text, in which characters without a glyph and a trailing space are escaped too."""
     text = _BLANK.sub(lambda found: found[0].encode("unicode_escape").decode(), printable(raw))
     return text[:-1] + "\\x20" if text.endswith(" ") else text
 

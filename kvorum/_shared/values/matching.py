@@ -54,6 +54,7 @@ def _changes(old: _Side, new: _Side, find_anchor: Callable[[_Side, _Side], tuple
     `find_anchor` returns the position of an anchor in each side, or None.
     """
     budget = PASSES * (len(old) + len(new))
+    # A stack of the parts that are still to be compared, each with its offset in the original side.
     pending = [(0, old, 0, new)]
     while pending:
         old_start, old, new_start, new = pending.pop()
@@ -77,11 +78,13 @@ def _line_anchor(old: list[bytes], new: list[bytes]) -> tuple[int, int] | None:
     if max(len(old), len(new)) <= DIFFLIB_LINES_MAX:
         match = SequenceMatcher(None, old, new).find_longest_match()
         return (match.a, match.b) if match.size else None
+    # Among the lines that occur once on each side, choose by how far each has shifted.
     in_new = _unique_lines(new)
     shifts = sorted((in_new[line] - index, index) for line, index in _unique_lines(old).items() if line in in_new)
     if shifts:
         shift, index = shifts[len(shifts) // 2]  # the median, because a line that was moved is a bad anchor
         return index, index + shift
+    # Without such a line, try a few indexes at which both sides may still be equal.
     return next(((index, index) for index in _samples(min(len(old), len(new))) if old[index] == new[index]), None)
 
 
@@ -97,6 +100,7 @@ def _byte_anchor(old: bytes, new: bytes) -> tuple[int, int] | None:
         piece = old[index : index + ANCHOR_BYTES]
         if new.count(piece) == 1 and old.count(piece) == 1:
             return index, new.index(piece)
+        # As a fallback, remember the first piece that repeats, with its occurrence in `new` that is nearest to `index`.
         places = [place for place in (new.find(piece, index), new.rfind(piece, 0, index + ANCHOR_BYTES)) if place >= 0]
         if places and not repeated:
             _, nearest = min((abs(place - index), place) for place in places)

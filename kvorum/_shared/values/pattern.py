@@ -55,6 +55,7 @@ class Pattern:
         if b"\n" in text:
             raise ValueError("the text cannot have a line break, because each line is searched separately")
         source = _decode(text)
+        # Two shortcuts for plain text: `_exact` is searched as bytes, and `_folded` rules out values without a match.
         self._exact = None if ignore_case or is_regex else text
         self._folded = None if is_regex else source.casefold()
         try:

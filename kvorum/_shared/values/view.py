@@ -66,6 +66,7 @@ def preview(value: bytes, limit: int = 120) -> str:
     if title := kubernetes.title(value):
         return f"{title[:limit]}…" if len(title) > limit else title
     text = value[: limit + 4].decode(errors="replace")
+    # Show binary data in hexadecimal. In a long value, an invalid last character may only have been cut by the slice.
     if _CONTROL.search(text) or "\ufffd" in text[:-1] or (len(value) <= limit and "\ufffd" in text):
         return value[:16].hex(" ") + (" …" if len(value) > 16 else "")
     line = _visible(re.sub(r"\s*\n\s*", " ↵ ", value[:limit].decode(errors="ignore")))
