@@ -135,7 +135,7 @@ class Archive:
         With `reread=False`, a manifest that the previous call has read is not downloaded again while its size and
         modification time are the same, unless it was the newest of its history.
         """
-        known = {} if reread else self._superseded
+        cached = {} if reread else self._superseded
         damage: list[DamagedPiece] = []
         times: dict[str, float] = {}
         reach: dict[History, int] = {}
@@ -143,17 +143,17 @@ class Archive:
         # First, the head of each history that reaches furthest.
         for history, candidates in self._newest_heads().items():
             reach[history] = 0
-            found = []
+            readable = []
             for stored in candidates:
                 try:
                     head = layout.decode_head(stored.name, self._read(stored.name))
-                    found.append((head.end.position, stored.modified, head))
+                    readable.append((head.end.position, stored.modified, head))
                 except _Missing:
                     continue
                 except DamagedPiece as error:
                     damage.append(error)
-            if found:
-                end, times[layout.head_name(history)], heads[history] = max(found)
+            if readable:
+                end, times[layout.head_name(history)], heads[history] = max(readable)
                 reach[history] = end.revision
         # Second, the manifests. A damaged one still counts for `reach`, with the position in its name.
         manifests: dict[Snapshot, StoredObject] = {}
@@ -161,7 +161,7 @@ class Archive:
             if stored.name.endswith(".json") and (named := layout.parse_snapshot_name(stored.name)):
                 history, position = named
                 try:
-                    snapshot = known.get(stored) or layout.decode_manifest(
+                    snapshot = cached.get(stored) or layout.decode_manifest(
                         stored.name, history, self._read(stored.name)
                     )
                     manifests[snapshot] = stored
@@ -229,19 +229,19 @@ class Archive:
             chains = [chain for chain in linked.chains if not (chain.broken and self.has_expired(chain.snapshot))]
             if {chain.snapshot.history for chain in chains} == {chain.snapshot.history for chain in linked.chains}:
                 break
-        found = conflicts.find(index, linked.ends)
+        overlaps = conflicts.find(index, linked.ends)
         # If the index has shown damage, list it again, and report what is damaged now.
         damage = self._marker_damage + (self.index().damage if index.damage else [])
         # A head without a snapshot is damage in the newest generation, unless an older history was written for
         # longer: then retention may be removing the newer one.
-        accounted = {chain.snapshot.history for chain in chains} | {conflict.newer for conflict in found}
+        accounted = {chain.snapshot.history for chain in chains} | {conflict.newer for conflict in overlaps}
         for history in sorted(index.heads.keys() - accounted):
             if history.generation == index.generation:
                 damage.append(DamagedPiece(f"{layout.SNAPSHOTS}{history}-*", "is missing: the history has no snapshot"))
         # Several chains can end at the same damaged piece, which is reported once.
         damage += {chain.broken.name: chain.broken for chain in chains if chain.broken}.values()
         is_excerpt = len(linked.chains) < len(index.snapshots)
-        return Catalogue(chains, damage, index.generation, sorted(index.reach), found, linked.reach, is_excerpt)
+        return Catalogue(chains, damage, index.generation, sorted(index.reach), overlaps, linked.reach, is_excerpt)
 
     def _link_all(self, index: Index, target: Target | None) -> _Linked:
         """Build the chains that `target` needs, or all chains if it is None.

@@ -71,8 +71,8 @@ def _for_time(snapshots: Sequence[Snapshot], stored: Mapping[str, float], time: 
     near = []
     for number, (start, end) in enumerate(intervals):
         # The seconds by which the cluster's clock may have been set back in this interval, judged by the storage's.
-        lost = max(stored[end.manifest] - stored[start.manifest] - lengths[number], 0)
-        margin = usual + ERROR_FACTOR * lost
+        set_back = max(stored[end.manifest] - stored[start.manifest] - lengths[number], 0)
+        margin = usual + ERROR_FACTOR * set_back
         if start.point.time - margin <= time <= end.point.time + margin:
             near.append(number)
     return range(near[0], near[-1] + 1) if near else range(0)

@@ -129,9 +129,9 @@ class Reading:
         Raises DamagedPiece if damage precedes the target. Raises Outside if the chain ends before the target, or if the
         target's revision and log index do not belong together.
         """
-        # `mark` is the time of the latest time mark. `marked` is its log index, or 0 once a change has followed it.
-        mark = self.time
-        marked = 0
+        # The latest time mark. `mark_index` is its log index, or 0 once a change has followed it.
+        mark_time = self.time
+        mark_index = 0
         with closing(self._archive.changes(self.chain)) as changes:
             try:
                 for change in changes:
@@ -139,23 +139,23 @@ class Reading:
                         ended = self._trim(change)
                         if change.events:
                             self._revision = _revision_of(change.events[-1])
-                            self.time = mark
-                            marked = 0
+                            self.time = mark_time
+                            mark_index = 0
                             yield change
                         if ended:
-                            self._check_index(marked, changes)
+                            self._check_index(mark_index, changes)
                             return
                     elif self._is_later(change.revision, change.index):
                         return
                     elif change.HasField("time_ms"):
-                        mark = change.time_ms / 1000
-                        marked = change.index
+                        mark_time = change.time_ms / 1000
+                        mark_index = change.index
                     elif self._given_index is not None and change.index > self._given_index:
                         raise self._never_existed(f"entry {change.index} came before that revision")
                     else:
                         self._index = change.index
-                        self.time = mark
-                        marked = 0
+                        self.time = mark_time
+                        mark_index = 0
                         yield change
             except DamagedPiece as damage:
                 if not self._is_complete(damage.last_good):

@@ -107,16 +107,16 @@ def plan(
     stamps = {each: Stamp(index.stored[each.manifest], each.point.time) for each in index.snapshots}
     if own not in last:
         return Plan([], set())
-    present = last[own]
+    own_latest = last[own]
 
     def age_in_store(stamp: Stamp) -> float:
-        return present.store - stamp.store if stamp.store else math.inf
+        return own_latest.store - stamp.store if stamp.store else math.inf
 
     bases = []
     youngest = math.inf
     for snapshot, stamp in stamps.items():
         # The age is the least that the three clocks show: the cluster's, the store's and this machine's.
-        age = min(present.cluster - stamp.cluster, age_in_store(stamp), now - min(stamp))
+        age = min(own_latest.cluster - stamp.cluster, age_in_store(stamp), now - min(stamp))
         # A snapshot that seems older than an earlier one, or lies in the future, has a wrong time.
         if snapshot.history == own and 0 <= age <= youngest:
             youngest = age
@@ -125,7 +125,9 @@ def plan(
     for history, stamp in last.items():
         silence = max(seconds, MISSED_HEADS * (DATED_HEAD_SECONDS if history in dated else HEAD_SECONDS))
         # Another cluster's clock can be far ahead of this one's. The store's clock then decides.
-        is_recent = stamp.cluster > present.cluster - silence and not (stamp.store and stamp.cluster > present.cluster)
+        is_recent = stamp.cluster > own_latest.cluster - silence and not (
+            stamp.store and stamp.cluster > own_latest.cluster
+        )
         if history != own and not is_recent and min(age_in_store(stamp), now - min(stamp)) >= silence:
             ended.add(history)
     return Plan(bases, ended)
@@ -305,13 +307,13 @@ class Retention:
             if snapshot in held:
                 self._end_chain(snapshot, start)
 
-        # `present` is the store's time of the latest write to `own`, and serves as the current time.
-        known = {each.history for each in index.snapshots} | {layout.parse_head_name(each.name) for each in heads}
-        present = max((stored.modified for stored in heads + files if str(own) in stored.name), default=0.0)
+        # `store_now` is the store's time of the latest write to `own`, and serves as the current time.
+        established = {each.history for each in index.snapshots} | {layout.parse_head_name(each.name) for each in heads}
+        store_now = max((stored.modified for stored in heads + files if str(own) in stored.name), default=0.0)
 
         def is_obsolete(stored: StoredObject, history: History, end: Position) -> bool:
-            if history not in known:  # its writer never finished a snapshot, or has not yet
-                return present - stored.modified > self.seconds
+            if history not in established:  # its writer never finished a snapshot, or has not yet
+                return store_now - stored.modified > self.seconds
             return history in ended or (history == own and end < start)
 
         # Remove the leftovers of incomplete snapshots, manifests first. Recent ones may belong to a running upload.
@@ -321,7 +323,7 @@ class Retention:
             for stored in sorted(files, key=lambda stored: not stored.name.endswith(".json"))
             if stored.name not in complete
             and (named := layout.parse_snapshot_name(stored.name))
-            and (named[0] in ended or present - stored.modified > UPLOAD_SECONDS)
+            and (named[0] in ended or store_now - stored.modified > UPLOAD_SECONDS)
             and is_obsolete(stored, *named)
         )
         self._remove_segments(own, is_obsolete, remover)

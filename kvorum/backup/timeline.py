@@ -164,8 +164,8 @@ class _Range:
                     is_unmarked = True
         if is_unmarked:
             # The newest time mark before these changes. If it was in their future, they could get no mark.
-            standing = _last_mark(self._archive.body(previous).resume if previous else snapshot.witness)
-            if standing >= _ms(start) + time_marks.BACK_MS:
+            last_mark_ms = _last_mark(self._archive.body(previous).resume if previous else snapshot.witness)
+            if last_mark_ms >= _ms(start) + time_marks.BACK_MS:
                 self._unmarked[first_mark or _place(segment.end)] = _place(start)
 
 

@@ -143,7 +143,7 @@ class Reader:
 def _overview(client: Client, check: Callable[[], None]) -> Overview:
     reader = Reader(client, check)
     leases = []
-    named = []
+    entry_keys = []
     for info, has_keys in reader.infos():
         # Skip a lease that has ended since it was listed.
         if info.TTL < 0 and not info.grantedTTL:
@@ -151,8 +151,8 @@ def _overview(client: Client, check: Callable[[], None]) -> Overview:
         keys = sorted(info.keys)
         key_count = len(keys) if has_keys else None
         leases.append(Lease(max(info.TTL, 0), info.ID, info.grantedTTL, keys[:KEYS_SHOWN], key_count))
-        named += [key for key in keys if b"/" in key and is_named_after(key, info.ID)]
-    groups = sorted(reader.groups(named), key=lambda group: (not group.is_lock, group.prefix))
+        entry_keys += [key for key in keys if b"/" in key and is_named_after(key, info.ID)]
+    groups = sorted(reader.groups(entry_keys), key=lambda group: (not group.is_lock, group.prefix))
     return Overview(
         leases=sorted(leases)[:LEASES_SHOWN],
         total=len(leases),

@@ -153,7 +153,7 @@ class Copier:
         """
         self.close()
         head = self.count(self.source)
-        others = self.count(self.target).count  # before reading the position, so a new one is not counted as data
+        target_keys = self.count(self.target).count  # before reading the position, so a new one is not counted as data
         found = self.target.call(Method.RANGE, pb.RangeRequest(key=self._key))
         if found.header.cluster_id == head.header.cluster_id:
             raise Stop("the source and the target are the same cluster")
@@ -168,8 +168,10 @@ class Copier:
             if overwrite and not self._began:
                 position = fresh
         else:
-            if others and not overwrite:
-                raise Stop(f"the target has {others} other keys; with --overwrite they are replaced by the source's")
+            if target_keys and not overwrite:
+                raise Stop(
+                    f"the target has {target_keys} other keys; with --overwrite they are replaced by the source's"
+                )
             position = fresh
         self.keys = self.left = head.count
         self._write({}, position)
@@ -277,20 +279,20 @@ class Copier:
                 break
             revision, events = self._arrived[0]
             # Changes of keys that are not copied yet are dropped: their pages will be read at this revision or later.
-            news = {
+            revision_changes = {
                 event.key: None if isinstance(event, DeleteEvent) else event.kv
                 for event in events
                 if self._is_copied(event.key)
             }
-            size += sum(len(key) + (len(kv.value) if kv else 0) for key, kv in news.items())
+            size += sum(len(key) + (len(kv.value) if kv else 0) for key, kv in revision_changes.items())
             # A revision that would overfill this transaction stays for the next step.
-            if changes and (size > STEP_BYTES or len(changes) + len(news) > STEP_KEYS):
+            if changes and (size > STEP_BYTES or len(changes) + len(revision_changes) > STEP_KEYS):
                 break
             self._arrived.popleft()
             for event in events:
                 if self._is_in_range(event.key):
                     self.on_event(event)
-            changes |= news
+            changes |= revision_changes
             position = position._replace(revision=revision)
             wait = 0
         # Without changes, the position is stored only every SAVE_SECONDS, and otherwise advances in memory.
@@ -383,9 +385,9 @@ class Copier:
         position that this copier last saw. Raises Stop or Unavailable if it has another."""
         position = position._replace(writes=self.position.writes + 1)
         text = position.encode()
-        known = txn.create(self._key) == 0 if self._saved is None else txn.value(self._key) == self._saved
+        is_unchanged = txn.create(self._key) == 0 if self._saved is None else txn.value(self._key) == self._saved
         operations = _grouped([self._operation(key, kv) for key, kv in changes.items()])
-        request = txn.txn_request([known], [*operations, txn.put(self._key, text)], [txn.get(self._key)])
+        request = txn.txn_request([is_unchanged], [*operations, txn.put(self._key, text)], [txn.get(self._key)])
         answer: pb.TxnResponse = self.target.call(Method.TXN, request)
         if not answer.succeeded:
             found = answer.responses[0].response_range.kvs

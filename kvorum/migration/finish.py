@@ -176,13 +176,13 @@ def _record(kv: pb.KeyValue) -> bytes:
 
 def _differences(source: Keys, target: Keys) -> Iterator[str]:
     for key in sorted(source.keys() | target.keys()):
-        ours = source.get(key)
-        theirs = target.get(key)
-        if same(ours, theirs):
+        in_source = source.get(key)
+        in_target = target.get(key)
+        if same(in_source, in_target):
             continue
-        if ours is None:
+        if in_source is None:
             yield f"{key!r} only in the target"
-        elif theirs is None:
+        elif in_target is None:
             yield f"{key!r} only in the source"
         else:
             yield f"{key!r} differs"

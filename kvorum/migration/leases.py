@@ -122,9 +122,9 @@ class Leases:
         self.renew()
         # forget() has cleared `_safe_until`, so every lease that the target lacks counts as expired.
         missing = set(self.expired)
-        found = any(lease.keys for lease in self.times(self._source, missing, keys=True))
+        had_keys = any(lease.keys for lease in self.times(self._source, missing, keys=True))
         self._retain(self._renew_at.keys() - missing)  # the next step grants them
-        return found
+        return had_keys
 
     def times(self, store: Store, ids: Iterable[int], *, keys: bool = False) -> list[pb.LeaseTimeToLiveResponse]:
         """Ask `store` for the TTL of each lease; it is -1 for one that has ended. With `keys`, the responses also list

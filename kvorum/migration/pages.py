@@ -53,14 +53,14 @@ class Pages:
         Raises:
           Compacted: a revision is too old.
         """
-        ours = self._page(self._source, start, source_revision)
-        theirs = self._page(self._target, start, target_revision)
+        source_page = self._page(self._source, start, source_revision)
+        target_page = self._page(self._target, start, target_revision)
         # Adapt the next page's limit: aim for BYTES_MAX at this page's average size, and grow at most fourfold.
-        size = sum(len(kv.key) + len(kv.value) for kv in ours.kvs) // max(len(ours.kvs), 1)
+        size = sum(len(kv.key) + len(kv.value) for kv in source_page.kvs) // max(len(source_page.kvs), 1)
         self._limit = max(1, min(KEYS_MAX, 4 * self._limit, BYTES_MAX // max(size, 1)))
-        ends = [page.kvs[-1].key + b"\0" for page in (ours, theirs) if page.more]
+        ends = [page.kvs[-1].key + b"\0" for page in (source_page, target_page) if page.more]
         stop = min(ends, default=None)
-        return Piece(_until(ours, stop), _until(theirs, stop), stop, ours.count)
+        return Piece(_until(source_page, stop), _until(target_page, stop), stop, source_page.count)
 
     def _page(self, store: Store, start: bytes, revision: int) -> pb.RangeResponse:
         request = pb.RangeRequest(key=start, range_end=self._end, revision=revision, limit=self._limit)
