@@ -122,8 +122,7 @@ class S3Client:
         now = time.monotonic()
         patience = self.patience
         if attempts >= patience.attempts or (attempts > 1 and now - started > patience.retry_seconds):
-            # The ordinary retries are used up. Go on only to outlast the outage of a server that has been reached
-            # before.
+            # The ordinary retries are used up. Go on only to outlast the outage of a server that was reached before.
             left = started + patience.outage_seconds - now
             if left <= 0 or not self._is_server:
                 return False
