@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Unpack
@@ -86,7 +87,15 @@ class WatchMethods:
         """Start a watch, wait for its first event, and end it. Raises the errors of watch_once_response()."""
         if options.pop("progress_notify", False):
             _deprecation.ignored("progress_notify", "in a wait for one event")
-        return self.watch_once_response(key, timeout, **options).events[0]
+        responses = self._start_watch(key, options, self.timeout)
+        try:
+            began = time.monotonic()
+            response = responses.get(timeout)
+            while not response.events:  # another thread has called request_progress()
+                response = responses.get(None if timeout is None else max(0.0, began + timeout - time.monotonic()))
+            return response.events[0]
+        finally:
+            responses.cancel()
 
     def watch_prefix_once_response(
         self, prefix: Key, timeout: float | None = None, **options: Unpack[WatchOptions]

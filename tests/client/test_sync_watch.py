@@ -16,6 +16,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import WatchTimedOut
 from kvorum.results import DeleteEvent, PutEvent, WatchResponse
+from kvorum.sync.watch import Responses
 from tests.client.fake import FakeNode, Store
 from tests.timing import HANG_SECONDS, upper_bound
 
@@ -65,6 +66,24 @@ def test_watch_once_waits_for_one_event(node: FakeNode) -> None:
             time.sleep(0.005)
             if all(stream.asked is None for stream in node.streams.values()):
                 break
+
+
+@pytest.mark.parametrize("timeout", [None, HANG_SECONDS])
+def test_watch_once_skips_a_progress_notification(node: FakeNode, monkeypatch, timeout: float | None) -> None:
+    with kvorum.client(node.address) as client:
+        get, seen = Responses.get, []
+
+        def get_after_another_thread(responses: Responses, timeout: float | None) -> WatchResponse:
+            if seen:
+                client.put("k", "1")
+            else:
+                client.request_progress()
+            seen.append(get(responses, timeout))
+            return seen[-1]
+
+        monkeypatch.setattr(Responses, "get", get_after_another_thread)
+        assert client.watch_once("k", timeout).value == b"1"
+        assert not seen[0].events
 
 
 def test_callbacks_get_responses_until_they_are_cancelled(node: FakeNode) -> None:
