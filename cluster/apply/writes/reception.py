@@ -248,6 +248,7 @@ class Reception:
         try:
             records = wire.decode(frame, wire.BATCH_RECORDS_MAX, self._batch_bytes_max)
         except wire.MalformedBatch as malformed:
+            self._metrics.malformed_frames.add()
             self._replies.fail(Caller(identity, 0, 0), errors.Malformed(f"kvorum: {malformed}"))
             return
         session: wire.Record | None = None

@@ -75,3 +75,9 @@ def test_nested_put_then_deletion_is_proposed_only_if_every_member_applies_it(le
         assert pb.TxnResponse.FromString(payload).responses[1].response_txn.responses[0].response_delete_range.deleted
     else:
         assert (status, payload.decode()) == (errors.DuplicateKey.code, errors.DuplicateKey.text)
+
+
+def test_a_malformed_frame_is_counted() -> None:
+    harness = attached()
+    harness.turn(ClientFrame(b"c", b"?"))
+    assert harness.apply.metrics.malformed_frames.value == 1
