@@ -273,7 +273,7 @@ class Edge:
 
     @property
     def tls_error(self) -> str:
-        """Why the TLS files last failed to load; "" if they never have."""
+        """Why the TLS files last failed to load; "" if there was no failure."""
         return ffi.string(lib.edge_tls_error(self._edge)).decode(errors="replace")  # type: ignore[no-any-return]
 
     @property

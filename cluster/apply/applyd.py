@@ -601,7 +601,7 @@ class Applyd:
                 raft.send(ReadIndex(raft.session, context))
 
     def _serve_reads(self) -> None:
-        """Queue the reads for which the store is now recent enough, and serve such lease calls.
+        """Queue the reads, and serve the lease calls, for which the store is now recent enough.
 
         Then advance what else waits for a read index after a start: watches, readiness, and enabling auth.
         """

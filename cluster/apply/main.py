@@ -143,7 +143,6 @@ def _options(
             nonce=new_nonce(),
             next_epoch=partial(next_epoch, config.data_dir),
             election_ticks=config.election_ms // config.heartbeat_ms,
-            # 5 s plus two election timeouts
             timeout_ticks=(5000 + 2 * config.election_ms) // config.heartbeat_ms,
             high_water=open_high_water(config.wal_dir),
             clock=time.monotonic,

@@ -61,8 +61,8 @@ def join(config: NodeConfig) -> NodeConfig:
     """Query the cluster, and return the configuration with the ids that it has assigned.
 
     Raises NoResponse if no member responds in time. A member list that differs from --initial-cluster may be outdated,
-    so the query goes on for MISMATCH_SECONDS. The last difference is then raised: as CannotJoin, or as NoResponse if a
-    name did not resolve.
+    so the query goes on for MISMATCH_SECONDS, or an election timeout if that is longer. The last difference is then
+    raised: as CannotJoin, or as NoResponse if a name did not resolve.
     """
     others = _peer_addresses(config)
     if not others:

@@ -270,7 +270,7 @@ WAL_STALLED: Final = 3
 long. It is expected to pass."""
 WAITING: Final = 4
 """The `trouble` of a member that has just started and has no data to serve yet: its peers have not admitted it, or its
-store lacks the entry that added it. Its clients may stay and wait, whatever the state of the other members."""
+store lacks the entry that added it. Its clients may wait for it, as long as the other members do not serve."""
 WAITING_LONG: Final = 5
 """The `trouble` of a member that has no data to serve yet, like WAITING, but that is not expected to have any soon. It
 turns clients away."""
@@ -454,7 +454,7 @@ class WatchAttach(NamedTuple):
 class WatchAck(NamedTuple):
     """Acknowledges the session's messages up to number `sequence`. Sent at least every tick. `needed` is the oldest
     revision that a current watcher might still be sent, and apply postpones deleting the compacted history from there
-    on. It is 0 until the watch process has learned of a compaction."""
+    on. It is 0 until the watch process has learned of a compaction in this session."""
 
     session: int
     sequence: int

@@ -222,8 +222,8 @@ class Elections:
 
     def _prevails(self, m: Message) -> bool:
         """Break the tie between two members that campaign at once after a leader's crash. Returns whether this member
-        refuses the request `m`, which it does if both are pre-candidates and it has the higher rank (the longer log,
-        then the higher ID).
+        refuses the request `m`, which it does if both are pre-candidates and it has the higher rank (the more
+        up-to-date log, then the higher ID).
 
         A pre-candidate of higher rank also asks the sender for its pre-vote, and one of lower rank becomes a follower.
         A candidate that outranks a rival candidate shortens its election timeout.

@@ -320,7 +320,6 @@ class Budget:
         if self._first is None and self.total.unread < SIZES.unread:
             starved = self._starved()
             if starved:
-                # Prefer the address that holds the least memory.
                 holder = min(starved, key=lambda candidate: candidate.address.held)
                 self._first = self._unpark(holder, holder.parked)
                 self._stuck_ticks = 0

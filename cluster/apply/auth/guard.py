@@ -51,8 +51,7 @@ class Guard:
             return
         if check_read is not None:
             check_read(rights, payload)
-        # Access.USER needs only an authenticated user
-        elif access is not Access.USER:
+        elif access is not Access.USER:  # which needs only an authenticated user
             check(rights, methods.parse(caller.method, payload), self._keyspace.attached)
 
     def check_write(self, principal: Principal, key: bytes) -> None:

@@ -55,8 +55,7 @@ class PasswordFileCheck:
         if self._is_busy:
             for problem in self._worker.drain():
                 self._is_busy = False
-                # Otherwise root's password has changed during the job, and the result is outdated.
-                if hash == self._hash:
+                if hash == self._hash:  # otherwise root's password has changed during the job
                     self._report(problem)
             return
         self._ticks_left -= 1

@@ -164,8 +164,8 @@ class Savings:
     def oldest(self, needed: int, limit: int) -> tuple[int, int]:
         """Find the oldest revision up to `limit` whose compaction frees `needed` bytes.
 
-        Returns that revision and the bytes that it frees. If none frees enough, it is the one that frees most, or (0,
-        0) if none frees anything.
+        Returns that revision and the bytes that it frees. If none frees enough, it is the one that frees most, or
+        (0, 0) if none frees anything.
         """
         at = min(bisect_left(self._sums, self._base + needed), bisect_right(self._revisions, limit) - 1)
         return (self._revisions[at], self._sums[at] - self._base) if at >= 0 else (0, 0)

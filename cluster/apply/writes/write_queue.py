@@ -211,7 +211,7 @@ class WriteQueue:
     # ---- time
 
     def tick(self, *, cut_off: bool) -> None:
-        """Fail the writes that have waited too long, and give skipped clients another chance.
+        """Fail the writes that have waited too long, and give the clients that `_release` skipped another chance.
 
         `cut_off` means that this member cannot get writes applied. Then the writes that their clients can safely resend
         to another member fail at once.

@@ -145,9 +145,9 @@ class IdentityGuard:
     def screen(self, message: Message) -> Message | None:
         """The message that the core may get in place of a peer's `message`.
 
-        It is None before this member's admission, for a sender that neither the store lists nor has responded to the
-        introduction, and for a message that no correct peer could have sent. If this member may have lost entries, it
-        is a harmless substitute (lost_entries.py). Otherwise it is `message` itself.
+        It is None before this member's admission, for a sender that is not in the store's membership and has not
+        responded to the introduction, and for a message that no correct peer could have sent. If this member may have
+        lost entries, it is a harmless substitute (lost_entries.py). Otherwise it is `message` itself.
         """
         if not self._participation.participates:
             self._participation.on_early_message(message)

@@ -112,7 +112,7 @@ class RaftLink:
         self._attached = b""
         self._sender = b""
         self.is_applying = False
-        """Whether this member has no data, and may be asking its cluster for a new member ID (--auto-join). Silent
+        """Whether this member has --auto-join and is still provisional, so it may be asking for a new member ID. Silent
         peers and messages for another member are then expected, and not logged."""
         self._malformed = log.RateLimited()
         self._foreign = log.RateLimited()

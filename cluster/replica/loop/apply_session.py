@@ -45,7 +45,8 @@ class ApplySession:
         self.number = first
         self.is_attached = False
         self.silent_ticks = 0
-        """The ticks since apply's last `Applied` report, which also serves as its heartbeat."""
+        """The ticks since apply's last `Applied` report, which also serves as its heartbeat. `has_old_members` and
+        `is_store_impaired` are from that report."""
         self.has_old_members = False
         self.is_store_impaired = False
 
