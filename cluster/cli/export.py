@@ -144,8 +144,8 @@ def last_index(wal_dir: Path) -> int:
 def wal_obstacle(data_dir: Path, wal: Path, *, is_given: bool) -> str:
     """The error message if `wal` is missing or is another member's; otherwise "".
 
-    `is_given` says whether --wal-dir has named `wal`. Only then is its owner checked, and only then may it be a
-    directory without a WAL: the WAL is taken to be lost, and a warning is printed.
+    Only with `is_given`, as when --wal-dir has named `wal`, is its owner checked. Only then may it be a directory
+    without a WAL: the WAL is taken to be lost, and a warning is printed.
     """
     if not segments(wal):
         if not is_given:

@@ -51,7 +51,7 @@ QUOTA_BYTES_MAX = 8 << 30
 REQUEST_BYTES_LIMIT = 46 << 20
 """The hard limit on the size of a request, whatever --max-request-bytes says.
 
-A request must fit into one WAL segment (64 MiB), together with the requests that are batched into the same entry
+A request must fit into one WAL segment (64 MiB), together with the rest of its batch
 (storage.state.requests.GATHERED_BYTES) and the WAL space that a leader keeps free (storage/sizes/disk.py).
 """
 REQUEST_BYTES_SUGGESTED = 10 << 20

@@ -4,9 +4,10 @@ Operators raise --heartbeat-interval and --election-timeout for slow links and f
 waiting for a peer is the larger of a constant, which suits the default settings, and a multiple of one of the two.
 Lower settings shorten none of them. Intervals between retries are fixed, because an early retry gives nothing up.
 
-A member dials two connections to each peer: the *main* one, and an *express* one for small messages such as heartbeats.
-It sends a *probe* on each new connection, a PING whose response confirms that the right member is at the other end. If
-its own connection fails, it can send on the one that the peer has dialled (cluster/replica/links/member_link.py).
+A member dials a *main* connection to each peer and, unless it has very many peers, an *express* one for small messages
+such as heartbeats. It sends a *probe* on each new connection, a PING whose response confirms that the right member is
+at the other end. If its own connection fails, it can send on the one that the peer has dialled
+(cluster/replica/links/member_link.py).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """DATA-DIR/attempts.json: the log IDs that discarded provisional members have exchanged with their peers.
 
-A member is provisional until its peers have admitted it. Until then, a change of its settings discards it
-(provisional.py). An *attempt* is what such a member leaves behind: its own log ID, and those of its peers.
+A member is provisional until its peers have admitted it and its cluster has begun. Until then, a change of its settings
+can discard it (provisional.py). An *attempt* is what it then leaves behind: its own log ID, and those of its peers.
 
 A founding member that waits for admission and its peers have recorded the IDs of each other's logs
 (cluster/replica/identity/decision.py). If its settings change and then change back, a new log would look like a lost

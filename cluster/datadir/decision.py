@@ -6,8 +6,8 @@ be found out afterwards, because they need other programs' data or other machine
 (etcd/etcd_data.py), whether a cluster runs (cluster/ipc/join.py), and whether the peers admit an empty log
 (cluster/replica/identity/participation.py).
 
-A member is *provisional* from its first start until its peers have admitted it. It has no data of its own, so it can be
-discarded if the settings change (provisional.py). Pure.
+A member is *provisional* from its first start until its peers have admitted it and its cluster has begun. It has no
+data of its own, so it can be discarded if the settings change (provisional.py). Pure.
 """
 
 from __future__ import annotations

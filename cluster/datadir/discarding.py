@@ -1,8 +1,8 @@
 """Replaces a provisional member at a node's start, if decision.py says so.
 
-A member is provisional until its peers have admitted it, and has no data of its own until then (provisional.py). Two
-records outlast it: the running clusters that it has seen (contacts.py), and the log IDs that it has exchanged with its
-peers (attempts.py). Both are durable before the member is deleted, and harmless if it stays after a crash.
+Such a member has never participated in its cluster, and has no data of its own (provisional.py). Two records outlast
+it: the running clusters that it has seen (contacts.py), and the log IDs that it has exchanged with its peers
+(attempts.py). Both are durable before the member is deleted, and harmless if it stays after a crash.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 For an admitted member it reads only small files and one header, so an ordinary start loads neither the C library nor
 RocksDB.
 
-A new member is *provisional* until its peers have *admitted* it to the cluster (provisional.py). They may instead
-*refuse* it, for example because they know that it has lost an earlier log.
+A new member is *provisional* until its peers have *admitted* it and its cluster has begun (provisional.py). They may
+instead *refuse* it, for example because they know that it has lost an earlier log.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Wal(Enum):
     """The WAL is as the restore of a backup created it: the member has neither voted nor received an entry since."""
     USED = auto()
     """The WAL has a vote or an entry. That is assumed, without a search for one, if log.json has the WAL's ID, or if
-    nothing marks the member as provisional or refused."""
+    nothing marks the member as admitted, provisional or refused."""
     FOREIGN = auto()
     """The member has used the WAL, but not with this data directory."""
 

@@ -27,7 +27,7 @@ def edge_limits(config: NodeConfig, descriptors: int) -> Limits:
     # The limit for one connection covers the smallest windows of all its streams, and the connection's window.
     narrow_windows = 2 * Limits.stream_window_min * min(config.streams_max, SIZES.streams)
     inbound = max(SIZES.arriving // 4, 4 * message_max, 2 * (narrow_windows + 2 * SIZES.connection_window))
-    # The limit for all connections is 3 times `inbound` if memory allows, and never less than 1.5 times.
+    # The limit for all connections is at least 1.5 times `inbound`, and at least 3 times if memory allows.
     inbound_max = max(SIZES.arriving, min(3 * inbound, SIZES.arriving_max), inbound * 3 // 2)
     return Limits(
         connections_max=descriptors - min(OWN_DESCRIPTORS, descriptors // 4),

@@ -88,8 +88,8 @@ _TABLE: list[tuple[str, type[Message], Effect, LocalHandler]] = [
 ]
 """The path, request type, effect and handler of each local method.
 
-The writes of locks and elections are RETRIED_WRITE, so the edge reports their failures as UNKNOWN instead of
-UNAVAILABLE, as etcd does. Client libraries then do not resend them.
+The writes of locks and elections are RETRIED_WRITE, because their errors are UNKNOWN in etcd. The edge turns their
+UNAVAILABLE into UNKNOWN unless nothing was done, so that client libraries do not resend them.
 """
 
 STREAMS = frozenset(

@@ -29,7 +29,7 @@ _STREAM_FLAGS: dict[int, int] = {
 _EFFECT_FLAGS = {Effect.READ: 0, Effect.WRITE: edge.MUTATES, Effect.RETRIED_WRITE: edge.MUTATES | edge.RETRIED}
 """The edge's flags for reads and for each kind of write.
 
-The edge ends a failed write in a way that keeps client libraries from resending it (native/src/edge/edge.h).
+If a write may have been applied, the edge ends it so that client libraries do not resend it (native/src/edge/edge.h).
 """
 
 

@@ -97,7 +97,8 @@ class WatchClients:
         cluster/watch/dismissal.py ends them when the member loses touch with the cluster.
         """
         self.without_requirement: OrderedDict[Stream, int] = OrderedDict()
-        """The native streams that require no leader, each with the tick at which it was opened, the oldest first."""
+        """The streams that require no leader, except those of a gateway's clients, each with the tick at which it was
+        opened, the oldest first."""
         self.waiting: dict[Stream, None] = {}
         """The streams whose first request cannot be served yet (cluster/watch/requests.py)."""
         self.quiet: OrderedDict[Watcher, int] = OrderedDict()
@@ -187,7 +188,7 @@ class WatchClients:
     # ---- streams
 
     def open(self, connection: WatchConnection, id: int, login: Login | None, *, accepts_shared: bool) -> Stream:
-        """Open a stream. `accepts_shared` marks a gateway's stream, whose watchers can share one copy of a response.
+        """Open a stream. With `accepts_shared`, as for a gateway's clients, its watchers can share a response.
 
         Raises Refused if it is open already, and TooManyRequests if the process has STREAMS_MAX streams.
         """

@@ -54,8 +54,8 @@ At the next parcel, the bundle leaves its scan, and its watchers catch up later.
 DIRECT_WORK = 1024
 """The limit for the work of sending responses directly, without tasks, in one turn.
 
-A response counts 1 on a gateway's stream, where watchers can share it, and 4 on a native stream. Every WORK_BYTES bytes
-of its size add 1.
+A response counts 1 on the stream of a gateway's client, where watchers can share it, and otherwise 4. Every WORK_BYTES
+bytes of its size add 1.
 """
 JOINED_BYTES = 64 << 10
 """The size up to which a bundle's waiting parcels are joined, so that a busy process sends fewer responses."""
@@ -270,7 +270,7 @@ class Delivery:
         if parcel.size < WORK_BYTES:
             limit = DIRECT_WORK
         elif is_idle:
-            limit = DIRECT_WORK // 2  # a large parcel, while no client has a task
+            limit = DIRECT_WORK // 2
         else:
             limit = 0
         if self.direct_work >= limit or len(bundle.watchers) != 1 or bundle.client.tasks:

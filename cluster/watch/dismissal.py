@@ -87,7 +87,7 @@ class Dismissal:
         incomplete = {watch_id_of(response) for response in stream.unsent}  # closing drops these responses
         for watcher in stream.watchers.values():
             revision = self._delivery.sent_up_to(watcher)
-            # An up-to-date watcher is notified if it has asked for notifications, or if its client is native.
+            # An up-to-date watcher is notified if it has asked for notifications, or no gateway relays it.
             is_expected = revision == self._delivery.head and (watcher.progress or not stream.accepts_shared)
             if watcher.id not in incomplete and (is_expected or self._rescues(watcher, revision)):
                 clients.send_final(watcher, self._notification(watcher, revision))

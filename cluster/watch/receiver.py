@@ -111,7 +111,7 @@ class Receiver:
                 raise errors.Unimplemented(f"kvorum: record kind {record.kind} is not valid on a watch stream")
 
     def _open(self, connection: WatchConnection, id: int, payload: bytes, token_slot: int) -> None:
-        """Open stream `id`. `payload` is ACCEPTS_SHARED from a gateway, or else a WatchStreamOptions."""
+        """Open stream `id`. `payload` is ACCEPTS_SHARED for a gateway's client, or else a WatchStreamOptions."""
         accepts_shared = payload == ACCEPTS_SHARED
         try:
             options = pb.WatchStreamOptions.FromString(b"" if accepts_shared else payload)
@@ -119,7 +119,7 @@ class Receiver:
             raise errors.Malformed("kvorum: the payload of a stream-open is not a WatchStreamOptions") from error
         login = self._guard.login(connection.identity, token_slot)
         stream = self._clients.open(connection, id, login, accepts_shared=accepts_shared)
-        # Dismissal ends the streams in these two tables if the member cannot serve. A gateway decides for its own.
+        # Dismissal ends the streams in these two tables if the member cannot serve. A gateway ends its clients'.
         if options.require_leader:
             self._clients.requiring_leader[stream] = self._clients.ticks
         elif not accepts_shared:

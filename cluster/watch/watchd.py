@@ -235,7 +235,7 @@ class Watchd:
         clients.outbox.flush()
         self.budget.turn()
         self._measure_turn()
-        if session.id and self._guard.ready:  # history is fetched only once the auth rules are known
+        if session.id and self._guard.ready:
             session.fetch()
         return delivered
 

@@ -71,7 +71,7 @@ def restoring(
       adopts: the restore is a node's automatic import of etcd's data. member.json records that, so that the next start
         may repeat an interrupted import (from_etcd.py).
       is_automatic: a node is restoring its --initial-backup. The member is marked as provisional, so that it can be
-        discarded until its peers have admitted it.
+        discarded until it has participated in its cluster.
     """
     data = Path(config.data_dir)
     wal = Path(config.wal_dir)
