@@ -93,8 +93,8 @@ def without_value(kv: bytes) -> bytes:
 
 
 def description(kv: bytes, row: bytes) -> bytes:
-    """The brief of `kv` without its key field. The engine stores it in the key's row in place of a large KeyValue
-    (storage.engine.references). `kv` is a whole KeyValue, and `row` is the key of its `r` row."""
+    """The brief of `kv` without its key field. The engine stores it in the key's row, after the reference to a large
+    KeyValue (storage.engine.references). `kv` is a whole KeyValue, and `row` is the key of its `r` row."""
     start = _value_start(kv)
     place = bytes([_PLACE, _PLACE_BYTES - 2]) + row + len(kv).to_bytes(4, "little")
     return b"".join([kv[_key_end(kv) : start], place, kv[_value_end(kv, start) :]])

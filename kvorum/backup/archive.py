@@ -218,7 +218,7 @@ class Archive:
 
         Raises:
           ArchiveError: there is no trace of a backup.
-          excerpt.Undecided: the partial listing is not enough for the target's revision or time. Call it without one.
+          excerpt.Undecided: the partial listing is not enough. Call this method again without `target`.
         """
         for _ in range(ATTEMPTS):
             index = self.index()

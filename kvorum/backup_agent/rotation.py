@@ -78,9 +78,9 @@ class Rotation:
         self._dispensable = [stored for stored in files if stored not in spared]
 
     def make_room(self, count: int) -> None:
-        """Remove the oldest snapshots until a new one of `count` bytes fits, and leaves the members on this disk the
-        free space that they want. If it cannot fit anyway, snapshots are removed only for the members' sake, and
-        OSError is raised."""
+        """Remove the oldest snapshots that verify() has not spared, until a new one of `count` bytes would leave the
+        members on this disk the free space that they want. If it cannot fit anyway, snapshots are removed only for the
+        members' sake, and OSError is raised."""
         need = self._space.need
         free = self._space.free_bytes()
         fits = free + sum(stored.freed_bytes for stored in self._dispensable) - count >= need.least

@@ -469,7 +469,8 @@ class RocksEngine:
         return self._compactions.collect_garbage(data_bytes)
 
     def begin_defragment(self) -> None:
-        # After a compaction has run out of space, RocksDB refuses large ones until the store is reopened.
+        # After a compaction has run out of space, RocksDB refuses each one whose input exceeds the free space, until
+        # the store is reopened.
         if self._compactions.have_failed and self._is_idle:
             self._reopen()
         self._compactions.begin_defragment(compresses=self._compresses)

@@ -52,8 +52,7 @@ def migrate(engine: Engine, progress: Callable[[float], None]) -> None:
 
 
 def _rewrite_history(engine: Engine, swept: int, reached: Callable[[int], None]) -> int:
-    """Write the new `h` rows, and the `c` rows from revision `swept` on. Returns the size of all
-    changes.
+    """Write the new `h` rows, and the `c` rows from revision `swept` on. Returns the size of all changes.
 
     `swept` is the revision of the last finished sweep. `reached` is called with the current revision after each batch.
     """

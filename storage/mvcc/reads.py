@@ -190,8 +190,8 @@ def range_steps(view: View, request: pb.RangeRequest, meter: Meter, counts: Page
         known = state.count(start, end) if known is None else known
     elif limited and bounds is None and request.sort_target == _BY_KEY and isinstance(state, LatestState):
         known = state.count(start, end)
-        # The order is descending by key.
-        start = start if known is None else state.tail_start(start, end, request.limit)  # only the last keys matter
+        # The order is descending by key, so only the last keys matter.
+        start = start if known is None else state.tail_start(start, end, request.limit)
     if bounds is not None or order is not None:
         return _selected(state.entries(start, end, brief=True), state, request, meter, bounds, order, known)
     rows = state.batches(start, end, brief=request.keys_only, limited=limited, counted=limited and known is None)

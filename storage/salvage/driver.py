@@ -144,8 +144,8 @@ class Salvage:
                     replay.apply(entry)
                 index = max(index, stretch.last)
             losses.ends_early |= index < self._last or not self._log.has_end
-            # Compact above every revision that the original store can have reached, so that no watch continues across
-            # the loss.
+            # Compact above every revision that the entries so far can have made in the original store, so that no watch
+            # continues across the loss.
             _compact(engine, replace(keyspace.state, revision=keyspace.revision + replay.revisions_in_doubt + 1))
             keys = _remove_lost_keys(engine, losses)
             engine.flush()

@@ -63,7 +63,7 @@ def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
     if SESSIONS in losses.tables:
         batch.delete_range(row_keys.SESSIONS, row_keys.SESSIONS_END)
     if AUTH in losses.tables:
-        # Auth stays enabled unless the source's own setting is readable.
+        # If the source's own setting is unreadable, auth is switched on to be safe.
         batch.put(AUTH_ENABLED, b"\1")
         with suppress(StoreDamaged):
             batch.put(AUTH_ENABLED, source.get(AUTH_ENABLED) or b"\0")

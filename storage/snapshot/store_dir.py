@@ -37,9 +37,9 @@ def auxiliary(store: Path, suffix: str) -> Path:
 
 
 def forced(store: Path) -> Path:
-    """The directory store.forced, in which --force-new-cluster builds a copy of the store with a higher revision.
+    """The directory store.forced, in which --force-new-cluster-bump-revision builds a copy of the store.
 
-    That copy then replaces the store (cluster/datadir/revision_bump.py).
+    That copy has a higher revision, and then replaces the store (cluster/datadir/revision_bump.py).
     """
     return auxiliary(store, "forced")
 

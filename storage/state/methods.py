@@ -207,8 +207,8 @@ def _parse(method: int, payload: bytes, max_txn_ops: int | None, keep_unknown: b
         return message, payload
     try:
         op = _decode(method, payload, max_txn_ops)
-    # The fast decoder accepts only plain encodings. Any other valid one is rewritten first.
     except errors.Malformed:
+        # The fast decoder accepts only plain encodings. Any other valid one is rewritten first.
         payload = normalize(row.request, payload)
         op = _decode(method, payload, max_txn_ops)
     validation.validate(op, max_txn_ops)

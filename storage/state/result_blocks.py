@@ -53,7 +53,7 @@ class Block:
 
     @property
     def has_data(self) -> bool:
-        """Whether any result has a response body, which can reveal stored data. `without_data` removes those bodies."""
+        """Whether any successful result has a body, which can reveal stored data. `without_data` removes those."""
         return self.data[_HEAD_BYTES - 1] != 0
 
     def ids(self) -> list[int]:
