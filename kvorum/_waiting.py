@@ -40,8 +40,10 @@ def next_block(seconds: float) -> float:
 
 
 def wait(ending: Ending, timeout: float | None) -> None:
-    """Block until the lease or lock has ended, or for at most `timeout` seconds. Raises RuntimeError in a forked
-    child."""
+    """Block until the lease or lock has ended, or for at most `timeout` seconds.
+
+    Raises RuntimeError in a forked child.
+    """
     ending.check_process()
     until = float("inf") if timeout is None else monotonic() + timeout
     # The lock serves as a signal: it is held until the Ending releases it.

@@ -235,8 +235,7 @@ def _fields(message: Message) -> dict[str, Field]:
 
 
 def _scalar(field: Field, value: Any) -> Any:
-    """Convert a decoded JSON value for a field that is not a message. Raises BadJson if it does not fit the field's
-    type."""
+    """Convert a decoded JSON value for a field that is not a message. Raises BadJson if its type does not fit."""
     if field.type == FieldDescriptor.TYPE_BYTES:
         return _bytes(value)
     if field.type == FieldDescriptor.TYPE_STRING:

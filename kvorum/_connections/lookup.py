@@ -128,7 +128,7 @@ def _ask_over_http(endpoint: str, ip_address: str) -> tuple[str, Identity]:
     try:
         hello = json.loads(body)
         header = hello["header"]
-        # The responding member's own native address. usable() drops one that this machine cannot reach.
+        # The responding member's own native address. usable() drops a wildcard, or another machine's loopback.
         named = next(member["native"] for member in hello["members"] if member["member_id"] == header["member_id"])
         (address,) = usable([of_same_host(named, endpoint)], endpoint)
         if address.startswith("tcp://"):

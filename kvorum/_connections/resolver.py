@@ -90,9 +90,9 @@ def _is_ipv6(address: str) -> bool:
 
 
 class Rotation:
-    """The order in which one client dials the IP addresses of one host name.
+    """The order in which one channel dials the IP addresses of one host name.
 
-    A client dials again only after it has left a connection, so each dial starts at another address. There is no lock:
+    A channel dials again only after it has left a connection, so each dial starts at another address. There is no lock:
     an abandoned dial in another thread can at worst change the order.
     """
 

@@ -72,8 +72,8 @@ class Backlog:
 
         `needs` is how many seconds the new attempt is expected to take. A write in doubt is always scheduled.
         """
-        # A write in doubt gets no early error, which could only be Ambiguous. expire() ends it at its deadline.
         when = now + min(RETRY_MIN * 2**call.attempts, RETRY_MAX) * self._rng.uniform(0.5, 1.0)
+        # A write in doubt gets no early error, which could only be Ambiguous. expire() ends it at its deadline.
         if when + needs >= call.deadline and not call.in_doubt:
             self.finish(call, error)
             return

@@ -26,8 +26,8 @@ from kvorum.wire import Kind, Method, encode
 NEVER = float("inf")
 TOKEN_SLOT = 1
 LOGIN_SECONDS = 5.0
-"""The timeout of the first login attempt, after which the client tries another node. It is long because a node checks
-passwords sequentially, at about 0.1 s each."""
+"""The timeout of the first login attempt, after which the client tries another node, if there is one. It is long
+because a node checks passwords sequentially, at about 0.1 s each."""
 LOGIN_SECONDS_MAX = 60.0
 """The longest login timeout. The timeout doubles until a login succeeds, because all nodes may be much slower."""
 RETRY_SECONDS = 0.25

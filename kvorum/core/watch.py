@@ -225,7 +225,7 @@ def without_fragments(create: bytes) -> bytes:
 
 
 def cancel_error(response: pb.WatchResponse) -> KvorumError:
-    """The error for a watch that the server has canceled, from the response's `compact_revision` or `cancel_reason`."""
+    """The error for a canceled watch, from `compact_revision` or `cancel_reason`, which etcd's clientv3 reads too."""
     error = _reason(response)
     error.response = response
     return error

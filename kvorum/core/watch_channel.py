@@ -712,8 +712,7 @@ class WatchChannel:
         watch.state = State.OVER
 
     def _leave(self, connection: Connection) -> None:
-        """Close the connection, and forget its streams and topics. All watches but the paused ones wait for the
-        next."""
+        """Close the connection, and forget its streams and topics. All unpaused watches wait for the next one."""
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
         self.current = None

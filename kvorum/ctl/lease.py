@@ -129,8 +129,8 @@ def keep_alive(settings: Settings, words: tuple[str, ...], once: bool) -> None:
 def _renew_when_due(client: Client, id: int, ttl: int) -> pb.LeaseKeepAliveResponse:
     """Wait for a third of the TTL, and then renew the lease.
 
-    In an outage, retry for the rest of the TTL, but at least for the client's timeout. The client abandons a connection
-    only after a call has timed out on it, so each attempt is short enough to leave time for one on a new connection.
+    In an outage, retry for the rest of the TTL, but at least for the client's timeout. The client leaves a connection
+    on which a call has timed out, so each attempt is short enough to leave time for one on a new connection.
     """
     threading.Event().wait(ttl / 3)
     deadline = monotonic() + max(ttl * 2 / 3, client.timeout)

@@ -26,7 +26,7 @@ _VERSIONS = f"kvorumctl version: {__version__}\nAPI version: {API_VERSION}"
 COMPLETE = "_KVORUMCTL_COMPLETE"
 """The environment variable through which a shell's completion script requests completions."""
 
-# The names of the commands and subcommands that write. An ambiguous error of one of them gets a caution.
+# If one of these commands or subcommands ends with an ambiguous error, the message warns that it may have written.
 _CHANGES = {"put", "del", "txn", "compaction", "compact", "add", "remove", "update", "promote", "replace"}
 _CHANGES |= {"delete", "passwd", "grant-role", "revoke-role", "grant-permission", "revoke-permission"}
 _CHANGES |= {"enable", "disable", "grant", "revoke", "disarm", "move-leader", "make-mirror"}

@@ -74,8 +74,7 @@ class Settings:
 
     @cached_property
     def _login(self) -> passwords.User | None:
-        """The credentials from --auth-jwt-token, or else from --user. None without either. May prompt for a
-        password."""
+        """The credentials from --auth-jwt-token, or else from --user, or None. May prompt for a password."""
         if self.auth_jwt_token:
             if not re.fullmatch("[!-~]+", token := self.auth_jwt_token.strip()):
                 raise Failure(Exit.BAD_ARGS, "--auth-jwt-token has characters that no token has")
@@ -102,8 +101,7 @@ class Settings:
             warn(f"--write-out={self.write_out} has no effect on this command")
 
     def warn_of_unused_tls(self) -> None:
-        """Warn once that the TLS environment variables are ignored, if a HOST:PORT has turned out to be a native
-        port."""
+        """Warn once that the TLS environment variables are ignored, if a HOST:PORT has proved to be a native port."""
         if any("://" not in text and self.protocols.has_used_native(text) for text in self.endpoints):
             while self._tls_variables:
                 warn(f"{self._tls_variables.pop(0)} is ignored: {NO_TLS}")

@@ -421,7 +421,7 @@ def print_result(out: Output, plan: Plan, revert: str, *, with_values: bool, **m
         for change in _exceptions(plan):
             out.record(type="exception", **change._asdict())
         _record_summary(out, plan, "result", **more)
-    # Otherwise the plan had nothing to write, which print_plan() has already said.
+    # A plan with nothing to write and no conflict gets no result: print_plan() has already said so.
     elif plan.last_revision or "conflict" in plan.counts or plan.transactions:
         written = _writes(plan)
         skipped = sum(plan.counts.values()) - written

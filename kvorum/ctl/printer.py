@@ -179,8 +179,7 @@ class Printer:
         self._watch(shown, by_client=response is None)
 
     def _watch(self, response: pb.WatchResponse, *, by_client: bool = False) -> None:
-        """Print a watch's response. `by_client` means that the client has refused the watch: JSON then has null
-        events."""
+        """Print a watch's response. If the client has refused the watch (`by_client`), JSON has null events."""
         if self.format == "json":
             shown = {
                 "Header": go_format.as_json(response.header),

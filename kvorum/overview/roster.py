@@ -252,8 +252,7 @@ class RollCall:
         """
         entries = {id: Entry(member, "") for id, member in members.items()}
         given = _responding(self._given, nodes).values()
-        # The running node that the user has named for each member, the first if several. Other addresses must lead to
-        # it.
+        # The first running node that the user has named for each member. Other addresses must lead to it.
         instances = {node.ids: node.instance for node in reversed(given) if node.instance and not node.failure}
         while trying := {id: route.pop(0) for id, route in routes.items() if route}:
             self._visit(trying.values(), nodes)

@@ -37,7 +37,7 @@ class BaseCounter:
         """Add `amount` by compare-and-swap, repeat that while other clients interfere, and return the new value.
 
         If a response was lost and the repeated write fails its comparison, the first write may be the cause. Then this
-        raises Ambiguous, unless the key's history shows that another client's change came first.
+        raises Ambiguous, unless the history shows that the key's next change has not written the new value.
         """
         text, meta = yield api.get(self._key)
         while True:

@@ -220,8 +220,7 @@ class WatchThread:
             self._transport.readable(fd)
 
     def _hand_over(self, receive: Receiver, delivery: Delivery) -> None:
-        """Pass a delivery to its receiver, which is forgotten after an error. If the receiver raises, the watch
-        ends."""
+        """Pass a delivery to its receiver, which is forgotten after an error. If it raises, the watch ends."""
         if isinstance(delivery.what, KvorumError):
             self._receivers.pop(delivery.watch, None)
         try:

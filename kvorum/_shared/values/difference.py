@@ -151,8 +151,7 @@ def _excerpts(
 
 
 def _excerpt(kind: _Kind, value: bytes, part: slice, spell: Callable[[bytes], str]) -> list[Row]:
-    """The row that shows `part` of `value` with some bytes around it, and a note if `part` is too long to show
-    whole."""
+    """The row that shows `part` of `value` with some bytes around it, and a note if `part` had to be cut."""
     start = view.character_start(value, max(part.start - CONTEXT_BYTES, 0))
     stop = view.character_start(value, min(part.stop + CONTEXT_BYTES, start + CHANGE_BYTES))
     text = spell(value[start:stop])
