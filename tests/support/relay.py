@@ -145,9 +145,11 @@ class Relay:
         if direction == "responses":
             source, sink = sink, source
         pieces = self._pieces(source)
+        if self._round_trip:
+            pieces = _delayed(pieces, self._round_trip / 2)
         with contextlib.suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            for data in _delayed(pieces, self._round_trip / 2) if self._round_trip else pieces:
+            for data in pieces:
                 if not self._passes(connection, direction, data):
                     continue
                 if self.seen is not None:
