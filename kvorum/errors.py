@@ -9,7 +9,8 @@ Ambiguous as well as of its usual class, so test for Ambiguous first.
 
 On the wire an error is a gRPC status code and etcd's text for it, because etcd's client libraries compare the texts.
 Each class below has its code and text, and from_wire() finds the class for them. For any other text the code decides:
-definite codes are Refused, RESOURCE_EXHAUSTED is Unavailable, and all others are Ambiguous. Pure.
+codes that show a refusal, such as INVALID_ARGUMENT, are Refused. RESOURCE_EXHAUSTED is Unavailable, except for a
+message that is too large. All others are Ambiguous. Pure.
 """
 
 from __future__ import annotations

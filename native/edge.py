@@ -13,9 +13,10 @@
             ...
         edge.deliver(responses)             # a wire batch, unchanged
 
-All work is per batch, except for the loop over events. Everything that is not in `calls` is an event. That includes
-calls of PIPE methods with a token or hasleader, calls that arrived when `calls` was full, and calls on a connection
-whose TLS_USER has not been identified. Each message of a CALLS stream is a call.
+All work is per batch, except for the loop over events. A method's *shape* says how its calls arrive. Those of a PIPE
+method come in `calls`, as does each message of a CALLS stream. Everything else is an event. So is a PIPE call that has
+the metadata `token` or `hasleader`, or that arrived when `calls` was full. If a client's certificate names its user
+(TLS_USER), all its calls are events until an IDENTIFY record has been delivered for the connection.
 
 CANCELLED means that a call no longer needs a response: its client cancelled it, its deadline has passed or its
 connection is closed. A response would be dropped. Handle a batch's `calls` before its events, which can cancel them.

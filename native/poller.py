@@ -1,4 +1,8 @@
-"""Polls all sockets of a process together, and reads or writes each in one call (native/src/zmtp/poller.h)."""
+"""Polls all sockets of a process together, and reads or writes each in one call (native/src/zmtp/poller.h).
+
+A *source* is a socket or a file descriptor that was added to the poller. A Router listens, and identifies each of its
+connections by a `name` of a few bytes. A Dealer has one outgoing connection. CURVE is ZeroMQ's encryption.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,12 @@ _load()
 
 
 class TlsConfig(NamedTuple):
-    """The fields of native/src/tls/tls_files.h's tls_config: PEM files and texts, "" for none."""
+    """The TLS settings of a socket (tls_config in native/src/tls/tls_files.h). An empty text means none.
+
+    `certificate`, `key`, `ca` and `crl` are paths. `hosts` and `name` list the hosts and the common names that the
+    other side's certificate may have. With `unchecked`, a Dealer accepts any certificate. With `check_origin`, a Router
+    checks that a caller connects from a host that its certificate names.
+    """
 
     certificate: str = ""
     key: str = ""

@@ -18,7 +18,8 @@ _LOCK = threading.RLock()
 
 
 def survey() -> list[tls_survey.State]:
-    """Describe the TLS files that the servers of this process have loaded. The process must have no Edge."""
+    """Describe the TLS files that the servers of this process have loaded. The process must have no Edge, the gateway's
+    native server (native/edge.py)."""
     with _LOCK:
         return tls_survey.survey(ffi, lib)
 

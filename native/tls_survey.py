@@ -1,6 +1,7 @@
 """What a process has loaded from TLS files (`tls_survey` in native/src/tls/tls_files.h).
 
-The edge and the poller each have a copy of that C code, so the caller passes the `ffi` and `lib` of one of them.
+Two extension modules each have a copy of that C code: the edge, which serves etcd's clients, and the poller, which
+polls a process's sockets. So the caller passes the `ffi` and `lib` of one of them.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """The versions of the on-disk formats that this release reads and writes. storage/migrations/ converts older ones.
 
 Pure, and without imports, because the supervisor loads it.
+
+A log entry's *feature level* names the rules by which it is applied. A level is used once all members support it
+(cluster/version.py).
 """
 
 from __future__ import annotations

@@ -208,7 +208,8 @@ class Keyspace:
 
     def change_feed(self) -> ChangeFeed:
         """A reader for one response of the change feed, the ordered list of all changes to keys, leases and users. Call
-        it only while the store keeps a journal (`journal.history` is not empty)."""
+        it only while the store keeps a journal, its record of the changes other than those to keys (`journal.history`
+        is then not empty)."""
         return ChangeFeed(self.engine, self.state, self.journal, self._sweep.target)
 
     @property
@@ -332,7 +333,7 @@ class Keyspace:
     def keys_of_lease(self, id: int, head: bytes) -> Result | Scan:
         """Build a LeaseTimeToLiveResponse from its encoded first fields `head` and the keys of lease `id`. Returns the
         result, or a Scan if one slice is not enough."""
-        if not self.tombstones.unclean:
+        if not self.tombstones.unclean:  # otherwise the lease's index may list keys that a range tombstone has deleted
             return self.read_in_slices(self.leases.attached(id, head))
         revision = self.revision
         past = HistoricalState(self.engine, self.tombstones, revision)

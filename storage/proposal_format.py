@@ -5,8 +5,9 @@
 The *epoch* identifies one start of the proposing process. The batch is a sequence of *records*, each a request with a
 header. A *feature level* is a version of the replicated behaviour, which is used only once all members support it.
 
-From feature level 3 on, the batch begins with limits.MARK and a TIME record, whose ID is the proposer's wall-clock time
-in Unix milliseconds. From level 4 on, its status is the level, which selects the rules for the entry. Pure.
+From feature level 3 on, the batch begins with two special records: one that enables the cost limits
+(storage.mvcc.limits.MARK), and a TIME record. The ID field in the TIME record's header is the proposer's wall-clock
+time in Unix milliseconds. From level 4 on, its status field is the level, which selects the rules for the entry. Pure.
 """
 
 from __future__ import annotations
@@ -27,9 +28,10 @@ _LEVEL_AT: Final = _TIME_ID_AT - 2
 _TIME_START: Final = wire.encode(Method.TIME, Kind.CALL, 0, 0, b"")[:_LEVEL_AT]
 RESULT_COSTS: Final = 4
 """The feature level from which a range in a transaction is charged less for the keys that it only counts than for those
-that it returns (storage.state.costs). From this level on, the store also has format formats.STORE_DESCRIBED."""
+that it returns (storage.state.costs). From this level on, the store's references to large values also include the
+key's metadata (formats.STORE_DESCRIBED)."""
 COMPRESSION: Final = 5
-"""The feature level from which the store has format formats.STORE_COMPRESSED."""
+"""The feature level from which the store compresses large values (formats.STORE_COMPRESSED)."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)

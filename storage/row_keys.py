@@ -49,7 +49,7 @@ VISITS_MAX: Final = 250
 STATE: Final = b"mstate"
 SWEEP = b"msweep"
 SWEEP_IN_ORDER = b"\xffsweep"
-"""The key of a copy of the SWEEP row, which holds the sweep's position. A matching copy shows that the unfinished sweep
+"""The key of a copy of the SWEEP row, which holds the sweep's position. If the two rows are equal, the unfinished sweep
 has deleted each key's changes oldest first, which earlier releases do not always do
 (storage.mvcc.compaction.uncovered)."""
 KEY_COUNTS = b"\xffcounts"

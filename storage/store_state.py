@@ -74,10 +74,12 @@ class Sweep(NamedTuple):
     """The progress of the physical compaction: it is complete up to revision `done`, works towards revision `target`,
     and continues at the change with revision `main` and sub-revision `sub`.
 
-    range_cursor: if set, (main, sub) is a range tombstone, and this is the next `h` key to visit in its range.
+    range_cursor: if set, (main, sub) is a range tombstone (one change that deletes many keys), and this is the next
+      `h` key to visit in its range.
     older: set while one user key takes several steps: its changes from this `h` key on are already deleted. It only
       shortens a scan and is not stored.
-    key_cursor: if set, the next `h` key of storage.mvcc.dense_sweep. It is not stored.
+    key_cursor: if set, the sweep is walking `h` in key order (storage.mvcc.dense_sweep), and continues at this key. It
+      is not stored.
     visited: how many changes of the next `c` row are done. It is not stored.
     """
 

@@ -4,6 +4,9 @@
                             └─slow calls──▶ SlowLog                  ▲
     scheduler ──▶ each client's share ──seconds──────────────────────┘
 
+A *token slot* is a number under which a connection has stored an auth token; each call names one. A client's *share*
+is its place in the scheduler, which measures the time that the client uses.
+
 A token slot is mapped to its user when the tracker is emptied, not for each call. If a client puts another user's token
 into a slot, its calls of the last COUNT_SECONDS therefore count for that user. The node's own calls are left out.
 """
@@ -134,7 +137,7 @@ class Activity:
         """Move the processing time that the client has used into the current window, under its address and its user."""
         microseconds = round(client.share.seconds * 1e6)
         client.share.seconds = 0.0
-        if not microseconds or not (client.address or client.connection):  # neither: a process of this node
+        if not microseconds or not (client.address or client.connection):  # no time, or a process of this node
             return
         address = client.address or self._origins.last_address(client.identity, client.connection)
         self._current.addresses.microseconds.add(address or UNKNOWN, microseconds)
@@ -154,7 +157,7 @@ class Activity:
 
         It is "unix" for another local process, and UNKNOWN if the address is no longer known.
         """
-        if client.address != "":
+        if client.address != "":  # not a local socket, so a native client; None if it has disconnected
             return client.address or UNKNOWN
         return (self._origins.last_address(client.identity, connection) or UNKNOWN) if connection else "unix"
 

@@ -134,7 +134,7 @@ class Link(Sockets, Protocol):
 
 
 class MemberOptions(NamedTuple):
-    """Options of the lessor and of the modules directly in cluster/apply/."""
+    """Options of the lessor, which renews and expires leases, and of the modules directly in cluster/apply/."""
 
     limits: Limits
     lease_seconds_min: int
@@ -485,7 +485,7 @@ class Applyd:
 
         The cost is known in advance only for this member's own entries.
         """
-        if entry.index <= self._apply_through or entry.kind:
+        if entry.index <= self._apply_through or entry.kind:  # a nonzero kind is a membership change
             return False
         proposals = self.raft.proposals
         cost = proposals.load_of(proposals.number_of(entry.data)).cost
@@ -549,6 +549,7 @@ class Applyd:
         self._auth.logins.on_commit(commit)
         self._membership.on_commit(commit)
         self.space.sweeper.on_commit(commit)
+        # With --root-password-file, the member is closed to clients until authentication is enabled.
         if self._auth.root.is_closed:
             self.feed.suspend()  # before it would tell the watch process that auth is off
         self.feed.on_commit(commit, high_water.term)
@@ -567,8 +568,9 @@ class Applyd:
         rest = b"" if load.lane == RANGED else outcome.rest
         callers = self.raft.proposals.complete(number, self.raft.ticks, rest, len(results))
         returned: list[Write] = []
-        if outcome.rest and load.lane == RANGED:  # a caller that was told to resend its write has been replaced
+        if outcome.rest and load.lane == RANGED:
             for position, write in load.writes.items():
+                # Skip a write whose client was told to resend it: its caller has been replaced in `callers`.
                 if position >= len(results) and write.caller is callers[position]:
                     returned.append(write)
             callers = callers[: len(results)]
@@ -607,7 +609,7 @@ class Applyd:
         """
         ready = self._reads.pending.pop_ready(self.keyspace.applied[0])
         for read in ready:
-            if isinstance(read.caller, Confirmation):
+            if isinstance(read.caller, Confirmation):  # lease calls that waited for proof that this member leads
                 self._lessor.confirmed(read.caller)
             else:
                 self._reads.reader.confirmed(read)

@@ -29,7 +29,7 @@ from storage.mvcc.reads import Steps
 
 HOLD_SECONDS: Final = 5.0
 FOLLOWERS_MAX: Final = 100
-"""The most clients that may delay the sweep, and the most calls that may wait for the feed's history to begin."""
+"""The most clients that may delay the sweep, and the most calls that may wait for the journal to begin."""
 REQUEST_BYTES_MAX: Final = 128 << 10
 REVISIONS_MAX: Final = 10_000
 SLICE_REVISIONS: Final = 50
@@ -68,7 +68,7 @@ class ChangeFeedCalls:
         Returns None if the call must wait for the journal to begin.
         """
         request = parsed(pb.ChangesRequest, payload)
-        if self._raft.features.others_level() < JOURNAL:
+        if self._raft.features.others_level() < JOURNAL:  # another member's feature level is too low for the journal
             raise errors.ChangesUnsupported
         if not self._available:
             if len(self._waiting) >= FOLLOWERS_MAX:
@@ -143,8 +143,8 @@ class ChangeFeedCalls:
         return self._keyspace.read_in_slices(self._times(list(request.revisions), request.time_ms))
 
     def _times(self, revisions: list[int], time_ms: int) -> Steps[bytes]:
-        """Build, in slices, the response with the time of each of `revisions`, and the revision at `time_ms` unless
-        0."""
+        """Build, in slices, the response with the time of each of `revisions`. If `time_ms` is not 0, the response also
+        has the revision that was current at that time."""
         keyspace = self._keyspace
         newest = keyspace.revision
         times = keyspace.times

@@ -11,8 +11,8 @@ another hash is corrupt. Without such a majority the correct hash is unknown, an
 HashKV covers the history. A report also has checksums of the current keys, the leases, the lease index and the client
 sessions, which are compared in the same way, and a flag that is set if the member's current keys contradict its own
 history or counts. These describe the store exactly as of the requesting entry, because apply ends its batch there.
-Members of older releases report only HashKV. Their hash is temporarily wrong while they sweep the revocation of a very
-large lease, so it is ignored around such a sweep.
+Members of older releases report only HashKV. Their hash is temporarily wrong while they *sweep* the revocation of a
+very large lease, that is, delete its keys' rows after a compaction. So it is ignored around such a sweep.
 
 The leader raises a CORRUPT alarm for each corrupt member. The cluster then refuses all changes, and the member refuses
 reads of its data (cluster/apply/reads/reader.py). An operator removes the member, adds it again with an empty disk, and

@@ -122,10 +122,12 @@ class ApplyLink:
             yield Tick()
 
     def _takes_hello(self, identity: bytes, batch: bytes) -> bool:
-        """Act on a Hello's options: pass the connection to the watch process, or let it get large responses in chunks.
+        """Act on the options of Hello, a connection's first call: pass the connection to the watch process, or let it
+        get large responses in chunks.
 
         Returns True if that has dealt with the batch, and False if this process must still respond to it.
         """
+        # A process of this node has the address "", and its connection is not passed on.
         if passing.asks_for_watches(batch) and self.address(identity):
             if not self._passer.is_ready():  # the watch process cannot take the connection now, so refuse the Hello
                 self._meter.received(identity, batch, _now())

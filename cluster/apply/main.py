@@ -200,7 +200,11 @@ def _serve(
     reserve: ReserveFile,
 ) -> int:
     """Run the loop on the open store until the process stops, or until a snapshot or a replay of the log must replace
-    the store. Returns the exit code. Raises Stranded, UnusableDataDir or OSError."""
+    the store. Returns the exit code.
+
+    Raises UnusableDataDir or OSError. Raises Stranded if the store cannot apply entries, and there is no other member
+    from which to replace it.
+    """
     try:
         link = ApplyLink(config, metrics)
     except OSError as error:

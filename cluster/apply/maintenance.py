@@ -92,7 +92,9 @@ class Maintenance:
             raise errors.VersionMismatch(
                 f"kvorum: protocol version not supported: {request.protocol}, this server speaks {wire.PROTOCOL}"
             )
-        if request.watches:  # the link has taken those that can be granted (cluster/ipc/passing.py)
+        # If a Hello with `watches` can be granted, its connection has gone to the watch process instead
+        # (cluster/ipc/passing.py).
+        if request.watches:
             raise errors.Refused(
                 "kvorum: a Hello with watches must be the only request on a new connection to the request port",
                 errors.Code.INVALID_ARGUMENT,
@@ -107,7 +109,7 @@ class Maintenance:
         keyspace = self._keyspace
         node = self._node
         raft = self._raft.status
-        mark = self._raft.high_water
+        mark = self._raft.high_water  # the newest entry and term that responses can have revealed, even before a crash
         is_learner = self._raft.is_learner
         if is_learner is None:
             raise errors.Unavailable("kvorum: this member has not heard from its cluster yet")
@@ -206,7 +208,8 @@ class Maintenance:
             self._members_changed()
         if not self.is_published:
             self._publish()
-        if self._raft.session not in (0, self._informed_session):  # a new session with raft, or changed members
+        # The connection to the raft process has a new session (0 means none), or the members have changed.
+        if self._raft.session not in (0, self._informed_session):
             self._send_priorities()
 
     def _members_changed(self) -> None:

@@ -100,7 +100,7 @@ class Measurements:
             for spec in series:
                 name, kind, _, _, bounds, at = spec
                 labels = metrics.labels(spec, cells)
-                if labels is None:  # no member has this slot
+                if labels is None:  # a series for one peer, which no current member uses
                     continue
                 if kind == "histogram":
                     yield f"{name}_count", sum(cells[at : at + len(bounds) + 1])

@@ -45,7 +45,8 @@ _REFUSALS: dict[int, type[errors.KvorumError]] = {
 
 
 class Plan(NamedTuple):
-    """The effect of a request: `roster` is the new membership, and `member` is the member that changes."""
+    """The effect of a request: `roster` is the new membership, and `member` is the member that changes. `kind` is None
+    if only its peer URLs change."""
 
     kind: ChangeKind | None
     member: pb.Member
@@ -190,7 +191,7 @@ class MembershipChanges:
     def _send(self) -> None:
         assert self._in_flight is not None
         self._sent = self._raft.ticks
-        if self._raft.session:
+        if self._raft.session:  # 0 while there is no session with the raft process
             self._open_attempts += 1
             self._raft.change_members(self._in_flight.number, self._in_flight.request)
 

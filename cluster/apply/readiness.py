@@ -13,8 +13,9 @@ cluster/serving/availability.py decides from the trouble whether clients should 
 on after an error, so they get one if this member cannot apply their calls: it *refuses*. Status and serializable reads
 are still served on the native port, where operators look for the cause.
 
-A member *waits* until it is admitted and its store has the entry that added it, and serves no data meanwhile
-(cluster/apply/reads/recovery.py). A program may start a cluster and connect at once, so at first the clients wait too.
+A member *waits* until its peers have admitted it to Raft and its store has the entry that added it, and serves no data
+meanwhile (cluster/apply/reads/recovery.py). A program may start a cluster and connect at once, so at first the clients
+wait too.
 
     start ──▶ WAITING: calls wait ──the recovery and a request would have timed out, or it needs a new ID──▶
               WAITING_LONG: it *turns clients away*, as a stopped member would
@@ -143,7 +144,9 @@ class Readiness:
         raft = self._raft
         if raft.status.admission == AWAITS_NEW_ID:
             return WAITING_LONG, NEEDS_NEW_ID
-        if raft.is_admitted:  # raft's age does not count: a restarted process may only be replaying the addition
+        # `status.age` is the ticks since the raft process started. It does not count after the admission, because a
+        # restarted apply process may only be replaying the entry that added the member.
+        if raft.is_admitted:
             ticks = raft.ticks
             reason = NO_DATA
         else:
@@ -175,7 +178,7 @@ class Readiness:
             return trouble, CATCHING_UP
         if self._promotes_itself and self._raft.is_learner:
             return NO_TROUBLE, NOT_PROMOTED
-        if self._root.is_closed:
+        if self._root.is_closed:  # with --root-password-file, clients are refused until auth is enabled
             return NO_TROUBLE, CLOSED
         return NO_TROUBLE, "" if self._is_published() else UNPUBLISHED
 

@@ -94,6 +94,7 @@ class Reporter:
 
         Each request gets an equal share of the batch's time.
         """
+        # `counts.requests` includes neither the puts that were applied in C (`fast_puts`) nor the expiries of leases.
         total = counts.fast_puts + counts.expired
         for count in counts.requests.values():
             total += count

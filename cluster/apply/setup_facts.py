@@ -5,7 +5,8 @@
     kvorum_setting{name}                                               a setting that all members should share
     kvorum_setting_digest{name}                                        the same, if its value is not a number
 
-Label values are JSON strings. A digest of keys has only 16 bits, so it cannot confirm a guess of a secret.
+Label values are JSON strings. One digest covers the key that verifies auth tokens. A digest has only 16 bits, so it
+cannot confirm a guess of that key.
 """
 
 from __future__ import annotations

@@ -54,8 +54,8 @@ class Shutdown:
     def finished(self) -> bool:
         """Whether the shutdown has begun and the process may now exit.
 
-        It may when no request is pending or has just arrived, and leadership need not be handed over. After an election
-        timeout it may in any case.
+        It may when no request is pending, none has arrived for QUIET_TICKS, and leadership need not be handed over.
+        After an election timeout it may in any case.
         """
         raft = self._raft
         if not self.begun or raft.ticks - self._began >= raft.election_ticks:

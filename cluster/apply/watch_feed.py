@@ -17,9 +17,9 @@ A deletion of very many keys is one change (storage/mvcc/range_tombstones.py). I
 deletions, the watch process requests the revision and receives it in slices.
 
 So even a watcher that keeps up can need the history, and a compaction must not take it away. Compacted events are
-therefore served until the sweep reaches them, and the sweep stops before the oldest revision that the watch process
-needs for such watchers. The watch process reports that revision when it learns of a compaction, and at every tick while
-it delays the sweep. If it is silent for HOLD_TICKS, the sweep continues.
+therefore served until the *sweep*, which deletes them in the background, reaches them, and the sweep stops before the
+oldest revision that the watch process needs for such watchers. The watch process reports that revision when it learns
+of a compaction, and at every tick while it delays the sweep. If it is silent for HOLD_TICKS, the sweep continues.
 
 A member with a slow disk sends its watchers to the others, which may have compacted more. So the watch process also
 learns of a compaction that waits for that disk. Pure.

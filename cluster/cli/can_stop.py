@@ -102,6 +102,7 @@ def _in_turn(member: _Member, command: Sequence[str]) -> int:
                     if time.monotonic() + CALL_SECONDS < expiry:  # later, the lease may be another caller's
                         _end_turn(member.data_dir)
         # A verdict can take longer than SETTLE_SECONDS, and then describe a restart that has ended meanwhile.
+        # So the time limit applies to the start of the survey, not to its end.
         if asked_at > min(busy_at + SETTLE_SECONDS, began + QUEUE_SECONDS_MAX):
             return _conclude(verdict, ())
         time.sleep(0.5)

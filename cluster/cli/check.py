@@ -121,7 +121,7 @@ class _Check:
             except OSError as error:
                 self.fail(f"{problem}: {error.strerror}", error)
             port = listeners.host_and_port(url)[1]
-            if port in used and setting not in config.movable_ports:
+            if port in used and setting not in config.movable_ports:  # a movable port may be any free one
                 self.warnings.append(f"another process listens on port {port} (--{setting})")
 
     def directories(self) -> None:
@@ -220,7 +220,8 @@ class _Check:
         """Check the TLS files of the client port, of the peer port and of outgoing peer connections.
 
         Each set of files must load, and a server's certificate should name this member's addresses. If the peer files
-        have no error, their certificates are then verified as another member would verify them.
+        have no error, their certificates are then verified as another member would verify them. Peer certificates
+        are `unchecked` with --peer-auto-tls, and then neither their names nor their chains are verified here.
         """
         config = self._config
         peers = self._config.peer_tls

@@ -71,6 +71,7 @@ def _export(data_dir: Path, log: ReadableLog, scratch: Path, target: Path) -> in
     if not log.last:
         return export.refused(f"the member of {data_dir} has no data: it has never reached a quorum")
     own = data_dir / "store"
+    # The newest run of consecutive entries in the WAL.
     stretch = log.stretches[-1]
     for store in (own, forced(own), auxiliary(own, "ready"), damage.aside(own)):
         whole_log.copy_store(store, scratch / store.name, os.symlink)

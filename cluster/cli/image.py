@@ -51,8 +51,8 @@ def _settings(
     """
     bitnami = Bitnami(given, is_standalone=is_standalone)
     values = bitnami.settings(flags, warn)
-    # The settings as release 0.4.0 read them, without Bitnami's conventions, show where an existing member has its
-    # data.
+    # Release 0.4.0 read the settings without Bitnami's conventions. Read that way, they show where an existing member
+    # has its data.
     plain = sources.gather(flags, given, lambda repeated: None)
     if is_standalone and is_dir(VOLUME / "etcd") and not sources.named_file(flags, given):
         plain["data-dir"] = plain.get("data-dir") or str(VOLUME / "etcd/data")
@@ -76,9 +76,9 @@ def _restores(values: Mapping[str, str]) -> bool:
 def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str, warn: Warn) -> str:
     """Choose the data directory; "" means the node's default.
 
-    It is the one that the settings `values` name, or else Bitnami's volume if that is mounted. But if the settings
-    `plain` lead to another directory that has data, the member keeps that one. Raises ConfigError if the node would
-    leave data unused.
+    It is the one that the settings `values` name. If they name none, it is Bitnami's volume, provided that is mounted.
+    But if the settings `plain` lead to another directory that has data, the member keeps that one. Raises ConfigError
+    if the node would leave data unused.
 
     Args:
       plain: the settings without Bitnami's conventions. The image of release 0.4.0 chose its data directory by them.

@@ -14,6 +14,7 @@ from cluster.startup import service
 def main(name: str, user: str, owner: str = "") -> int:
     """Write NAME.key and NAME.key_secret, and give the latter to the account `owner`.
 
+    Without `owner`, it goes to the packaged service's account if root creates it in one of the service's directories.
     Returns the exit code; USAGE if the files can't be created, or one exists.
     """
     if not user.isprintable() or '"' in user:

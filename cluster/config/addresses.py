@@ -2,6 +2,9 @@
 
 A listen address has a literal IP. 0.0.0.0 means every address of both IP families, and so does [::], which is
 normalized to 0.0.0.0. Port 0 is kept until the supervisor chooses a port (cluster/startup/ports.py).
+
+Besides etcd's peer and client ports, a node has three ports for kvorum's own clients: *native* for calls, *watch* for
+watches, and *broadcast* for events that many watchers share. `get` returns the text of a setting, given its name.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """--compatible-with: the feature level and the store format of each release to which a cluster can go back.
 
-A member with the setting publishes that release's feature level instead of its own. So it holds the cluster's level,
+The cluster's *feature level* selects the rules by which all members apply log entries.
+
+A member with the setting publishes that release's feature level instead of its own. So it caps the cluster's level,
 and with it the store's format, just as a member of that release would (cluster/apply/proposer/features.py). A format
 never decreases, so the setting cannot take back a change. Pure.
 """

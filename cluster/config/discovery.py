@@ -66,7 +66,7 @@ def _cluster(found: Mapping[tuple[str, int], str], values: Mapping[str, str], do
         or BY_NAME["listen-peer-urls"].default
     )
     host, _, port = peer.partition("://")[2].rstrip("/").rpartition(":")
-    # Find this member's record: by its literal host and port, or else by the addresses that they resolve to.
+    # Find this member's record: by its literal host and port. If none matches, compare the resolved addresses.
     own = [record for record in found if record == (host, int(port or 0))] if port.isdecimal() else []
     if not own:
         own_addresses = _addresses(host, port)

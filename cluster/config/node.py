@@ -392,7 +392,7 @@ def _timing(heartbeat_ms: int, election_ms: int) -> tuple[int, int]:
 
 
 def _retention(get: Get, mode: str, warn: Warn) -> int:
-    """Parse --auto-compaction-retention into seconds in periodic mode, or else a number of revisions.
+    """Parse --auto-compaction-retention into seconds in periodic mode, and into revisions in revision mode.
 
     As in etcd, a number alone means hours if the mode is periodic.
     """

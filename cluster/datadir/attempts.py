@@ -3,6 +3,8 @@
 A member is provisional until its peers have admitted it and its cluster has begun. Until then, a change of its settings
 can discard it (provisional.py). An *attempt* is what it then leaves behind: its own log ID, and those of its peers.
 
+Each Raft log has a random *log ID*, so a peer notices when a member has lost its log and begun another.
+
 A founding member that waits for admission and its peers have recorded the IDs of each other's logs
 (cluster/replica/identity/decision.py). If its settings change and then change back, a new log would look like a lost
 one, and the founder would have forgotten what it has promised. So it resumes its attempt: the new log gets the ID of

@@ -143,11 +143,14 @@ class DataDir:
         seen = observe_node(self.config)
         decision = decide_without_discarding(seen, self.config)
         self.config = _checked(decision, seen, self.config)
-        if decision.action in (Action.IMPORT, Action.RESTORE):  # cluster/startup/opening.py has seen another state
+        # An import or a restore runs before this (cluster/startup/opening.py). If one is due now, the directory has
+        # changed since.
+        if decision.action in (Action.IMPORT, Action.RESTORE):
             raise UnusableDataDir(Exit.UNAVAILABLE, f"{self.path} has changed: {decision.reason}. Start the node again")
         if decision.action is Action.JOIN:
             self._join()
         recorded = seen.identity
+        # The receipt records which files of etcd the member has imported or replaced.
         with contextlib.suppress(OSError):  # a full disk must not prevent the start
             etcd_data.renew_receipt(self.config, may_lack_receipt=recorded is not None and recorded.may_lack_receipt)
         if seen.stage is Stage.MIGRATING:  # with a member.json, an older release would start on half-replaced data
@@ -161,7 +164,7 @@ class DataDir:
         """Write member.json, unless it is up to date."""
         identity = Identity.of(self.config)
         if recorded is None:  # epoch first, because a directory with member.json and without epoch counts as damaged
-            provisional.mark(self.path)
+            provisional.mark(self.path)  # a new member may be discarded until it has participated in its cluster
             replace_file(self.path, files.EPOCH, "0\n")
         else:
             identity = identity._replace(adopted=recorded.adopted)
@@ -228,8 +231,10 @@ def _adopted(seen: Observation, config: NodeConfig) -> NodeConfig:
 
 
 def check_etcd_data(config: NodeConfig, others: Sequence[Path] = ()) -> None:
-    """Check that any data of etcd in the directories `others`, or else in the member's own, is empty or is what the
-    member has imported or replaced. Raises UnusableDataDir."""
+    """Check the data of etcd in the directories `others`. If `others` is empty, check the member's own directories.
+
+    Such data is accepted if it is empty, or if the member has imported or replaced it. Raises UnusableDataDir.
+    """
     _, identity = recorded_identity(config.data_dir)
     with _reading_etcd():
         etcd_data.check_known(config, others, may_lack_receipt=identity is not None and identity.may_lack_receipt)

@@ -99,6 +99,7 @@ def _after_interrupted_restore(seen: Observation, config: NodeConfig | None) -> 
     """
     if seen.etcd is Etcd.DATABASE:
         return Decision(Action.IMPORT, "the directory has etcd's database and an interrupted restore")
+    # `has_mark`: the file `provisional` exists, which a node creates at its first start.
     if seen.has_mark and _wants_backup(config):
         return Decision(Action.RESTORE, "the restore of --initial-backup was interrupted")
     automatic = ", or start with the --initial-backup that began it" if seen.has_mark else ""
@@ -114,6 +115,7 @@ def _without_member(seen: Observation, config: NodeConfig | None) -> Decision:
     data if there is any, and otherwise join, restore or found a cluster, as the settings say."""
     if config is not None and config.initial_cluster_error and seen.etcd is not Etcd.DATABASE:
         return _refuse(Exit.USAGE, config.initial_cluster_error)  # deferred while the directory had a member
+    # `wrong_path` is a hint at a nearby data directory that the operator may have meant.
     if refusal := _lost_member_file(seen):
         return refusal._replace(reason=f"{refusal.reason}. {seen.wrong_path}") if seen.wrong_path else refusal
     if seen.wrong_path:
@@ -216,6 +218,7 @@ def _unknown_members(data_dir: str, identity: Identity, config: NodeConfig) -> s
 
 def _wrong_wal(seen: Observation, identity: Identity) -> Decision | None:
     """The refusal if the WAL is missing, or is not the one that the member has used with this directory; else None."""
+    # FOREIGN: the member has used this WAL, but not with this data directory.
     if seen.wal is Wal.FOREIGN and identity.restored_wal_dir is not None and not (seen.is_admitted or seen.has_mark):
         return _refuse(
             Exit.DAMAGED,

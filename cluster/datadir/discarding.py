@@ -35,7 +35,7 @@ def settle(config: NodeConfig) -> None:
         if seen.identity is None or discard is Discard.NOTHING:
             return
         successor = None
-        if discard is Discard.IF_ADDED_AGAIN:
+        if discard is Discard.IF_ADDED_AGAIN:  # replace it only if the running cluster has another ID for this node
             successor = _assigned(config)
             if successor is None or _is_same_member(successor, seen.identity):
                 return
@@ -68,6 +68,7 @@ def _keep_contact(seen: Observation, identity: Identity) -> None:
 
 
 def _keep_attempt(seen: Observation, identity: Identity) -> None:
+    """Record the random ID of the member's log, if it has a WAL, and the log IDs that it knows of its peers."""
     log_id = detection.claimed_log_id(Path(seen.wal_dir)) if seen.has_segments else None
     if log_id is not None:
         attempts.keep(seen.data_dir, identity, attempts.Attempt(log_id, PeerLogs(seen.data_dir).as_dict()))

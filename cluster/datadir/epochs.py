@@ -25,8 +25,8 @@ from storage.failpoint import hit
 NONCE_BITS = 61
 """The size of a nonce: small enough that a nonce plus a request's number is an unboxed integer in compiled code."""
 EPOCH_MAX = 1 << 31
-"""The exclusive limit for epochs. An epoch must fit into the upper half of the 64-bit numbers that all releases build
-from it."""
+"""The exclusive limit for epochs. In all releases, a process numbers its sessions, snapshots and forwarded requests
+from `epoch << 32` on, and those numbers must fit into 64 bits."""
 
 
 def new_nonce() -> int:

@@ -1,8 +1,9 @@
 """The one table of the files in a data directory. docs/internals/formats.md describes their content.
 
 A new file needs a row here. The row says what the file means in a directory without a member, and which clean-up
-removes it. Any other entry is a *bystander*, which is tolerated and never changed, or suggests a wrong --data-dir.
-etcd keeps its data in a subdirectory and ignores the rest, so deployers put their own files there.
+removes it. An entry without a row suggests a wrong --data-dir, unless it is a *bystander*, such as a log or a
+certificate, which is tolerated and never changed. etcd keeps its data in a subdirectory and ignores the rest, so
+deployers put their own files there.
 """
 
 from __future__ import annotations
@@ -74,14 +75,14 @@ FILES = (
     File(f"{MEMBER_RESTORING}.new", Meaning.NOTHING),
     File(EPOCH, Meaning.MEMBER_DATA, is_restored=True),  # data_dir.py
     File(f"{EPOCH}.new", Meaning.NOTHING, is_restored=True),
-    # Whether its peers have admitted it (provisional.py and own_log.py).
+    # Whether the member's peers have admitted it (provisional.py and own_log.py).
     File(PROVISIONAL, Meaning.NOTHING),
     File(SUCCESSOR, Meaning.NOTHING),
     File(ADMITTED, Meaning.NOT_EMPTY),
-    # What outlasts a provisional member, until one is admitted.
+    # Kept when a member that was never admitted is discarded, until a later one is admitted.
     File(CONTACTS, Meaning.NOTHING),  # contacts.py
     File(ATTEMPTS, Meaning.NOTHING),  # attempts.py
-    # What it has recorded.
+    # What the member has recorded.
     File(TOKENS, Meaning.NOTHING, is_record=True),  # cluster/replica/identity/cluster_tokens.py
     File(PEERS, Meaning.MEMBER_DATA, is_record=True),  # peer_logs.py
     File("quorum.json", Meaning.NOTHING, is_record=True),  # cluster/runtime/last_quorum.py

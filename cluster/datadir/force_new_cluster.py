@@ -17,6 +17,10 @@ that opens is used as it is, and the node keeps reporting the damage.
 
 The supervisor runs this module before the node's processes start, in a separate process because it opens the store.
 It also does so without the flag if a revision bump was interrupted (cluster/datadir/revision_bump.py).
+
+A *revision bump* (--force-new-cluster-bump-revision) makes the member continue above the revisions that the lost
+members have given out. `found` is the state that was read from the WAL, and `found.prev` the (index, term) of the entry
+before the log's first.
 """
 
 from __future__ import annotations

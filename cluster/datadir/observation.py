@@ -4,7 +4,8 @@ For an admitted member it reads only small files and one header, so an ordinary 
 RocksDB.
 
 A new member is *provisional* until its peers have *admitted* it and its cluster has begun (provisional.py). They may
-instead *refuse* it, for example because they know that it has lost an earlier log.
+instead *refuse* it, for example because they know that it has lost an earlier log. The file `provisional` is called the
+*mark*. The file log.json records the admission, with the random ID of the member's WAL.
 """
 
 from __future__ import annotations
@@ -48,8 +49,8 @@ class Wal(Enum):
     RESTORED = auto()
     """The WAL is as the restore of a backup created it: the member has neither voted nor received an entry since."""
     USED = auto()
-    """The WAL has a vote or an entry. That is assumed, without a search for one, if log.json has the WAL's ID, or if
-    nothing marks the member as admitted, provisional or refused."""
+    """The WAL has a vote or an entry. That is assumed without a search if log.json has the WAL's ID. It is also assumed
+    if nothing marks the member as admitted, provisional or refused."""
     FOREIGN = auto()
     """The member has used the WAL, but not with this data directory."""
 
@@ -72,7 +73,8 @@ class Observation(NamedTuple):
     identity: Identity | None = None
     """The content of member.json, under any of its names. None only in the stage NONE."""
     has_mark: bool = False
-    """Whether the file `provisional` exists, which a first start creates and the member's admission removes."""
+    """Whether the file `provisional` exists. A first start creates it, and it is removed once the member is admitted
+    and its cluster has begun."""
     is_refused: bool = False
     is_admitted: bool = False
     has_store: bool = False

@@ -2,8 +2,9 @@
 
     DATA-DIR/origin.json    the digest of the settings that the member has had at every start, or "" if they changed
 
-A setting that is removed and given again therefore counts as a new request, also for the same archive. Only a member of
-a restored cluster has the file. Without it, the present settings count: the member has just restored or joined, or an
+The settings are --initial-backup and its *point*, the state of the backup to restore. A setting that is removed and
+given again counts as a new request, also for the same archive. Only a member of a restored cluster, which has a
+`snapshot_id`, has the file. Without it, the present settings count: the member has just restored or joined, or an
 earlier release wrote its directory. So a crash before the file is written changes nothing.
 """
 

@@ -10,6 +10,9 @@ file is durable leaves only the other checks, and the next start writes it.
 refused.json keeps a refused member stopped, although the peers that refused it may be down at its next start. It
 applies to the refused log and to any new log. After a crash before the file is durable, the next start asks the peers
 again. With --auto-join, it only keeps a provisional member from being admitted (cluster/datadir/provisional.py).
+
+A member is *admitted* once it is decided that it has not lost an earlier log on which others rely. Only then does it
+participate in Raft. A *provisional* member has never participated, and can be discarded.
 """
 
 from __future__ import annotations

@@ -23,7 +23,8 @@ from cluster.config.urls import for_clients, without_scheme
 
 class Owner(NamedTuple):
     """The member that a data directory belongs to, as member.json records it. `name` is that of the last start;
-    `members` are those of the first start."""
+    `members` are those of the first start. `joined` says that the member got its ID from a running cluster, and
+    `snapshot_id` is 0 unless the cluster was restored from a snapshot."""
 
     cluster_id: int
     member_id: int

@@ -1,6 +1,8 @@
 """DATA-DIR/peers.json: the id of the log that each peer has introduced itself with
 (cluster/replica/identity/decision.py).
 
+Each log gets a random id when it is created. So a peer that returns with another id has lost its log.
+
 Written once for each peer in the life of the data directory. A peer gets a response only after the file with its id has
 been synced and renamed over the old one, and the directory synced. A crash before that leaves the old file, and the
 peer, which has no response, introduces itself again.

@@ -35,8 +35,8 @@ def candidates(given: str, name: str, home: Path | None = None) -> list[Path]:
 
 
 def existing(given: str, name: str, home: Path | None = None) -> Path | None:
-    """The directory among the `candidates` that has a member or else data of etcd, if any. Raises ConfigError if there
-    are several."""
+    """The directory among the `candidates` that has a member. If none has, the one with data of etcd, or None. Raises
+    ConfigError if there are several."""
     directories = candidates(given, name, home)
     members = [directory for directory in directories if files.has_member(directory)]
     return only(members or [directory for directory in directories if has_etcd(directory)], "data-dir")

@@ -7,9 +7,10 @@ discarded, because it holds nothing, or only a copy of --initial-backup.
     successor.json is durable ──▶ the WAL, the store and the records are deleted ──▶ it becomes member.json
 
 A start that finds successor.json repeats the other steps, so a crash between them is harmless. Nothing is deleted
-unless three witnesses agree that the member has never participated: the file `provisional`, the absence of log.json,
-and the WAL itself, which may be on another file system that was mounted late. Releases up to 0.4.0 do not create
-`provisional`, so their refused.json counts in its place.
+unless three witnesses agree that the member has never participated in Raft: the file `provisional`, the absence of
+log.json (which the admission writes), and the WAL itself, which may be on another file system that was mounted late.
+Releases up to 0.4.0 do not create `provisional`, so their refused.json, the record that the peers have refused the
+member, counts in its place.
 """
 
 from __future__ import annotations

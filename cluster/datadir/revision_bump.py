@@ -1,5 +1,8 @@
 """--force-new-cluster-bump-revision: the survivor continues above the revisions that the lost members have given out.
 
+The *survivor* is the member that --force-new-cluster continues alone, and the *forced entry* is the membership change
+that removes all others.
+
 The bump is not a log entry, which an earlier release would apply differently. The member builds a snapshot of itself,
 and restarts its log after it, as if a peer had sent it. Every member that joins therefore begins with that store.
 

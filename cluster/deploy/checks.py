@@ -1,4 +1,9 @@
-"""The reasons to stop before anything is changed: unsuitable hosts and invalid settings. Pure."""
+"""The reasons to stop before anything is changed: unsuitable hosts and invalid settings.
+
+The *controller* is the machine that runs the playbook. `Facts` are what it has observed on one host: `data` describes
+the data directory, and `view` the cluster as the host's member reports it. `view` is None if the member does not serve.
+Pure.
+"""
 
 from __future__ import annotations
 
@@ -117,7 +122,7 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
             yield f"{alias}: check kvorum_settings and kvorum_host_settings: {error}"
     yield from _unencrypted(machine)
     data = machine.facts.data
-    if not data or not data.member or machine.is_former:
+    if not data or not data.member or machine.is_former:  # a former host's data is of a cluster that was replaced
         return
     if settings.data_dir(wanted) != data.path or machine.path("wal-dir") != settings.path(machine.installed, "wal-dir"):
         yield f"{alias} has its data in {data.path}: data-dir and wal-dir cannot change; replace the member instead"
@@ -138,6 +143,7 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
 def _unencrypted(machine: Machine) -> Iterator[str]:
     """The problems with inventory settings that would turn TLS off. That would expose the data, and cut off the clients
     or the peers."""
+    # `own_part` is the part of the host's configuration file that does not come from the inventory.
     own = settings.parse(machine.own_part)
     for name, port in _TLS_PORTS.items():
         urls = [url.lower() for url in settings.listed(machine.host.settings, name)]
@@ -160,7 +166,7 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
         for url in settings.listed(machine.settings, name)
     )
     ports = {int(port) for url in urls if (port := url.rpartition(":")[2]).isdigit()}
-    if machine.facts.etcd:  # a move stops it before the member starts
+    if machine.facts.etcd:  # the move from etcd stops etcd before the member starts
         ports -= set(machine.facts.etcd.ports)
     if (busy := sorted(ports & set(system.busy_ports))) and not machine.facts.unit().running:
         yield f"{alias}: another program listens on port {', '.join(map(str, busy))}; `ss -ltnp` shows which"

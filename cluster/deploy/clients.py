@@ -4,6 +4,10 @@ clients/NAME/env                             the variables of kvorumctl and etcd
              ca.pem, client.pem, client.key  TLS
              cluster.key, client.key_secret  CURVE
              password
+
+The playbook works in *rounds*, each of which observes the hosts and plans the next steps. `site` is what a round knows.
+`site.keyring` is the secrets directory, `site.holders` are the machines that count as present members, and `site.view`
+is the state that the cluster reports, or None if no member serves.
 """
 
 from __future__ import annotations
@@ -62,7 +66,7 @@ def _changed_files(site: Site, tls: Domain, keys: CurveKeys, name: str) -> dict[
         files["password"] = random_text() + "\n"
     if changed := _without_unchanged(keyring, name, files):
         return changed  # env names these files, so it follows in a later round
-    if site.view and keyring.record.cluster:
+    if site.view and keyring.record.cluster:  # the cluster serves, and the secrets directory has recorded it
         return _without_unchanged(keyring, name, {"env": _environment(site, name)})
     return {}
 
@@ -162,7 +166,8 @@ def _environment(site: Site, name: str) -> str:
         if not all(settings.text_of(one.settings.get("client-cert-auth")).lower() in ("true", "1") for one in members):
             values["ETCDCTL_USER"] = f"{name}:{password}"
     lines = [f"export {variable}={shlex.quote(value)}\n" for variable, value in sorted(values.items())]
-    if site.absent and keyring.get(f"clients/{name}/env"):  # it names members that are not seen now
+    # While a member's host is unreachable, keep the existing file: the new text would lack that member's endpoints.
+    if site.absent and keyring.get(f"clients/{name}/env"):
         return keyring.get(f"clients/{name}/env")
     return f"# Source this file to use kvorumctl and etcdctl as {name}.\n" + "".join(lines)
 

@@ -40,7 +40,7 @@ def _decode(kind: Any, value: object, where: str) -> Any:
 
 
 def as_bytes(text: str) -> bytes:
-    """The bytes of a file that facts and steps carry as text. In that text, bytes that are not UTF-8 are escaped."""
+    """The bytes of a file that the playbook passes around as text, in which bytes that are not UTF-8 are escaped."""
     return text.encode(errors="surrogateescape")
 
 

@@ -5,6 +5,9 @@ The members get that line before, or with, the first file that depends on it. So
 a change, or has made another one of its own, and would lock out what it does not know.
 
 The option TAKE_OVER lets a new secrets directory manage a cluster whose directory is lost.
+
+The *secrets directory* (`site.keyring`) has the cluster's CAs, keys and records, on the machine that runs the playbook.
+Each rotation adds a *generation* of a CA or key. A host's file MARK has the ID of the directory that manages it.
 """
 
 from __future__ import annotations
@@ -87,7 +90,8 @@ def _check_identity(site: Site) -> None:
         for machine in compared
         if machine.facts.data and machine.facts.data.cluster
     }
-    for machine in compared:  # a restore can have changed the cluster's ID
+    # Skip this directory's hosts that still have the data from before a restore, which can change the cluster's ID.
+    for machine in compared:
         if machine.is_former and own.id and machine.facts.files.get(MARK, "").strip() == own.id:
             clusters.pop(machine.alias, None)
     if len(set(clusters.values())) > 1:

@@ -3,7 +3,10 @@
     members accept the new key too (FILE.next) ──▶ clients get it ──(the operator retires the old)──▶ it replaces FILE
 
 Each member also has a client key of the user root, for its backups and for the playbook's own calls.
-Pure, but for the randomness of new keys.
+
+The cluster's *active* keys are those in the secrets directory that the operator has not retired, oldest first. The
+*holders* are the machines that count as present members. `site.is_complete` says that every member is on a reachable
+host of the inventory. Pure, but for the randomness of new keys.
 """
 
 from __future__ import annotations
@@ -87,8 +90,7 @@ class CurveKeys:
         has the newest public key. Then it becomes the present key.
         """
         newest = self.active[-1]
-        # A host that has no key in use yet takes another member's, or in a new cluster the directory's oldest active
-        # key.
+        # A host that has no key in use yet takes another member's. In a new cluster, it takes the oldest active key.
         present = next((held(other)[0] for other in (machine, *self.holders) if other in self.holders), self.active[0])
         copies = [*self._of_clients, *(other.facts.files.get(public_path(other), "") for other in self.holders)]
         distributed = {public_key(text) for text in copies} - {""}

@@ -7,6 +7,10 @@ the option UNDO. The option FROM_UNIT names etcd's systemd unit. Pure.
 No acknowledged write is lost, although applications keep writing. The member that acknowledged a write had applied it,
 and a member that stops in good order leaves all that it has applied in its database. So once every member has stopped
 in that way, the database with the highest applied index has every such write (etcd_source.py).
+
+A member of etcd is *final* once it has stopped in good order, and *retired* once the playbook has begun to stop it and
+keeps it from starting. `site.holders` are the hosts that count as members of kvorum. `keyring` is the secrets
+directory, which records the move. A *rehearsal* is a run that only simulates its steps.
 """
 
 from __future__ import annotations

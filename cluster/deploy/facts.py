@@ -27,10 +27,12 @@ class System:
     """A host's operating system, network and disks.
 
     Attributes:
+      lacks: the requirements that the host does not meet, such as "systemd".
       addresses: the host's own, without loopback. That of the default route is first.
       resolved: the addresses of the names that the inventory gives the host.
-      clock: the host's clock is between `clock[0]` and `clock[1]` seconds ahead of the controller's.
-      fsync_seconds: the 99th percentile, measured only before the installation.
+      clock: the host's clock is between `clock[0]` and `clock[1]` seconds ahead of the controller's, the machine that
+        runs the playbook.
+      fsync_seconds: the 99th percentile of an fsync's duration, measured only before the installation.
       program_bytes: the free space in /opt.
       programs: of the programs that the controller has asked about, those that the host has.
       reachable: of the addresses that the controller has asked about, those that the host can connect to.
@@ -129,7 +131,7 @@ class Alone:
 
 @dataclass(frozen=True)
 class Etcd:
-    """A member of etcd that runs in the unit that FROM_UNIT names, or that the playbook has stopped.
+    """A member of etcd that runs in the unit which the option FROM_UNIT names, or that the playbook has stopped.
 
     Attributes:
       is_retired: the playbook has begun to stop it, and keeps it from starting.

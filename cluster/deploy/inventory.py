@@ -163,7 +163,7 @@ class Host:
 
 @dataclass(frozen=True)
 class Inventory:
-    """What a run is to achieve. It is the same in every round; run.py has what changes.
+    """What a run is to achieve. It is the same in every round of observing and acting; run.py has what changes.
 
     Attributes:
       hosts: the members, sorted.

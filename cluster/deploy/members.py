@@ -5,6 +5,12 @@ than that of an unfinished founding. The cluster is recorded before any client g
 
 The option REMOVE names members to remove. If such a member's host stays in the inventory and has lost its data, it
 joins again as a new member.
+
+`site` is what is known about the inventory's hosts and the cluster (site.py). Its `view` is the cluster's state as the
+member `caller` reports it, or None if no member serves. Its `holders` are the machines that count as present members,
+`strangers` the members that the inventory does not name, and `absent` the members on unreachable hosts. Its `keyring`
+is the *secrets directory* on the machine that runs the playbook. A machine `is_lost` if its member's data is gone or
+unusable, and `is_former` if its data is from before a recovery.
 """
 
 from __future__ import annotations
@@ -52,6 +58,7 @@ def check(site: Site) -> None:
             hosts = "\n".join(f"{host.alias}: {site.facts[host.alias].unreachable}" for host in site.unreachable)
             raise Refusal(f"no member serves, and a cluster is not founded while a host is unreachable:\n{hosts}")
         situations.check(site)
+        # Refuse data that names no member, unless some host has a member's settings for new ones to copy (`model`).
         for machine in site.holders:
             if machine.facts.data and not machine.facts.data.member and not site.model:
                 raise Refusal(f"{machine.alias}: {machine.facts.data.path} has data, but not a member's: move it away")
@@ -315,7 +322,8 @@ def change_membership(site: Site) -> Iterator[Step]:
         for machine in site.machines
         if not machine.member or machine.member.is_learner or not machine.facts.data
     ]
-    # A founder that starts late is a voter. Without it, the cluster would refuse other changes.
+    # Voters come first, then learners, then new hosts. Such a voter is a founder that starts late, and without it the
+    # cluster would refuse other changes.
     joining.sort(key=lambda one: (one.member is None, one.member is not None and one.member.is_learner))
     if dead:
         yield _remove(site, caller, dead[0])

@@ -95,7 +95,8 @@ def files(cluster: Monitored, host: MonitoringHost) -> Setup:
 def _prometheus(cluster: Monitored, settings: str) -> list[File]:
     """Prometheus's files: the rules, the lists of targets, the TLS files, and last prometheus.yml. That is its present
     text `settings`, with the rule file and the scrape jobs added."""
-    # The rules and dashboards take every job with "kvorum" in its name for members, and etcd's every one with "etcd".
+    # kvorum's rules and dashboards treat each job with "kvorum" in its name as a job of members, and etcd's do so
+    # with "etcd". So the members' job has both words, and the backup agents' job must have neither.
     job = f"kvorum-etcd-{cluster.name}"
     backup_job = "continuous-backup-" + cluster.name.replace("kvorum", "Kvorum").replace("etcd", "Etcd")
     own = f"{DIRECTORY}/clusters/{cluster.name}"

@@ -2,6 +2,12 @@
 
 They are made for a new cluster and when the operator asks for a rotation, and never otherwise. Those of an existing
 cluster are copied from its members.
+
+They are kept in the *secrets directory* (`site.keyring`) on the machine that runs the playbook, and each rotation adds
+a numbered *generation*. `site.holders` are the machines that count as present members, so a new cluster has none. A
+`Domain` is the certificates that depend on one CA, the peers' or the clients'. It is `supplied` if the inventory brings
+the operator's own CA. Its `active` generations are those that are not retired, and its `bundles` are the members' files
+of trusted CAs.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ restore or a move first *prepares* the new data beside the present data of each 
 recovery.json, and the hosts *switch* to the new data.
 
 The phase is not recorded. Each round derives it from the request, the secrets directory and the hosts.
+
+A *round* is one pass of the playbook's loop: observe the hosts, plan, and execute. `site.keyring` is the secrets
+directory, which holds recovery.json. `site.view` is the cluster as a serving member reports it, or None.
 """
 
 from __future__ import annotations
@@ -50,6 +53,7 @@ def of(site: Site) -> Phase:
         return Phase.NONE
     if restoring.unswitched(site, recorded):
         return Phase.SWITCHING
+    # The data is that of the stopped etcd, and no kvorum cluster is recorded yet.
     if recorded.source.is_final and not site.keyring.record.cluster:
         return Phase.LEAVING_ETCD
     return Phase.NONE

@@ -2,7 +2,11 @@
 
 A run of the playbook is a loop of *rounds*: observe the hosts, plan, and execute the steps. The planner tries a fixed
 list of *stages* (credentials, installation, founding, restarts and so on), and returns the steps of the first stage
-that has any. recovery.py describes the stages of a restore and of the other recoveries.
+that has any.
+
+A *recovery* replaces the cluster's data: it is a restore, a move from etcd, or one member continuing alone
+(recovery.py). A restore or a move first prepares the new data on each host, and then the hosts *switch* to it. A `Site`
+holds the inventory together with all that this round has observed.
 """
 
 from __future__ import annotations
@@ -144,14 +148,14 @@ def _check(site: Site, phase: Phase) -> None:
         etcd_move.check(site)  # first, because a wrong unit also makes etcd's ports look like another program's
     checks.check_site(site)
     recovery_checks.check_round(site, phase)
-    if not phase.awaits_data:
+    if not phase.awaits_data:  # until the hosts have a recovery's data, their present members are left alone
         members.check(site)
         upgrades.check(site)
 
 
 def _next_stage(site: Site, phase: Phase, following: Run, shipped: watching.Shipped) -> Plan:
-    """The plan with the steps of the first stage that has any. If none has, the plan ends the run: it names the
-    unreachable hosts as problems, or else has the checks of the result."""
+    """The plan with the steps of the first stage that has any. If no stage has, the plan ends the run, and names the
+    unreachable hosts as problems. If all hosts are reachable, it has the checks of the result instead."""
     inventory = site.inventory
     facts = site.facts
     if inventory.prepare and phase is Phase.PREPARING and not restoring.unprepared(site, site.keyring.prepared):
@@ -205,6 +209,7 @@ def _files(site: Site) -> Iterator[Step]:
     sources = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
     for machine in (machine for machine in site.machines if machine.facts.version):
         wanted = {file.path: file for file in (*copies.marks(site), _mounts(machine))}
+        # `mark` is the ID of the recovery that created the cluster. A host with the replaced cluster's data gets none.
         if site.mark and not machine.is_former:
             wanted[RECOVERED] = File(RECOVERED, site.mark + "\n")
         # If several settings name the same path, the first file for it wins.
@@ -228,6 +233,7 @@ def _mounts(machine: Machine) -> File:
 
 def _copies(site: Site, machine: Machine) -> Iterator[File]:
     """The revocation lists and token keys that a new member's settings name, copied from an existing member."""
+    # `holders` are the present members. `model` is the host whose settings new members copy, if there is one.
     if machine in site.holders or not site.model:
         return
     paths = list(machine.revocation_lists)
@@ -242,11 +248,13 @@ def _conclude(site: Site) -> None:
         raise situations.Lost("no member serves.", site)
     keyring = site.keyring
     for secret, what in ((CLIENTS_CA, "CA"), (CURVE, "CURVE key")):
+        # A rotation has left two valid keys. It can go on only if every member is on a reachable host (`is_complete`).
         if len(keyring.active(secret)) > 1 and site.is_complete:
             site.note(
                 f"the old and the new {what} are both valid. Give the clients their new files from "
                 f"{keyring.path('clients')}, then run with RETIRE=yes"
             )
+    # `absent` has the unreachable hosts that are in the member list. After a recovery, the others are no members.
     for host in (host for host in site.unreachable if host.alias not in site.absent and site.is_cluster_replaced):
         site.note(f"{host.alias} is not a member since {keyring.recovery.request}: replace it in the inventory")
     if len(site.members) % 2 == 0:

@@ -1,4 +1,8 @@
-"""Predicts the facts after a step, so that --check can show the whole plan. Pure."""
+"""Predicts the facts after a step, so that --check can show the whole plan.
+
+A *step* is one action of the playbook (steps.py), and the *facts* are what it has observed on a host. A *view* is the
+cluster as a serving member reports it: its members, leader, users and roles. Pure.
+"""
 
 from __future__ import annotations
 

@@ -7,7 +7,9 @@ the *survivor*, continuing alone after a loss of quorum (SURVIVOR). No I/O; only
     switch    record it in recovery.json, and swap the data; or let the survivor continue alone (survivor.py)
               The planner's usual stages then start and join the members
 
-phases.py tells each round how far a recovery has come.
+phases.py tells each round of the playbook how far a recovery has come. prepared.json and recovery.json are in the
+secrets directory, which the code reads as `site.keyring`, and a `Keep` step writes files there. `site.run.source`
+describes the data to restore. An *archive* is where a *backup agent* continuously stores the cluster's changes.
 
 Until recovery.json is written, the present cluster is untouched and still counts, so a preparation can be abandoned.
 From then on, the file RECOVERED marks the hosts of the new cluster. A host gets it only while it has no data, or once
@@ -106,6 +108,7 @@ def finish(site: Site) -> Iterator[Keep]:
     """
     recorded = site.keyring.recovery
     has_former_data = any(machine.is_former for machine in site.machines)
+    # `site.view` is set once a member reports the cluster's state.
     if not recorded.done and site.view and site.is_cluster_replaced and not has_former_data:
         says = f"record that {recorded.request} has taken effect"
         # A survivor raises its own revision, which may not have been known, and does so again after an interruption.
@@ -141,7 +144,9 @@ def _archives_to_guard(site: Site) -> tuple[str, ...]:
         return guarded
     if site.run.consent == CONFIRMED:
         return ()
-    if not is_foreign(site):  # a snapshot does not record its cluster, so it may be one of the foreign data
+    # A source that is known to be this cluster's lifts an earlier guard. A snapshot does not record its cluster, and
+    # may have been taken of the foreign data, so it keeps the guard.
+    if not is_foreign(site):
         return () if site.run.source and site.run.source.cluster else guarded
     archives = {*guarded, *(host.archive for host in inventory.hosts)}
     return tuple(sorted(archives - {"", str(inventory.restore)}))

@@ -3,6 +3,12 @@
 A recovery is a restore of a backup (the option RESTORE), a move from etcd (FROM_ETCD), or one member, the *survivor*,
 continuing alone (SURVIVOR). A restore or a move first *prepares* the new data beside the present data of each host, and
 then the hosts *switch* to it. With the option PREPARE, the run ends before the switch. recovery.py describes the steps.
+
+A run proceeds in *rounds*, each planned from a `Site` (site.py). `site.keyring` is the secrets directory: its
+`prepared` records a recovery before the switch, and its `recovery` one from the switch on. `site.view` is the cluster's
+state as a serving voter reports it, or None if none serves. `site.holders` are the hosts that count as present members,
+and `site.strangers` the members that the inventory does not name. `facts.alone` is the report of a member that runs
+without a leader.
 """
 
 from __future__ import annotations

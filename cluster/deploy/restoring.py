@@ -5,6 +5,10 @@ Each host first *prepares*: it restores the backup beside its data directory, wh
 every host has prepared, and none starts before all have switched.
 
 The option AT names the point of an archive to restore. With the option PREPARE, the run ends before any host switches.
+
+A `Site` has the inventory, the observed state of the hosts, and the secrets directory (`keyring`). That directory keeps
+a `Recovery` record of the restore, whose `source` describes the backup. A host's *marker* is its file PREPARED, which
+says what data is waiting there. A host `is_former` if its data is that of the cluster that is being replaced.
 """
 
 from __future__ import annotations
@@ -42,7 +46,9 @@ def planned(site: Site, wanted: Recovery) -> Recovery:
     else:
         wanted = replace(wanted, token=wanted.id, cluster=record.cluster)
     has_same_cluster = _cluster_of(prepared) == _cluster_of(wanted)
-    is_still_ahead = abs(wanted.revision - prepared.revision) < BUMP // 2  # the cluster has written on meanwhile
+    # The old cluster may have written more since the hosts prepared. Their data is still usable if its first revision
+    # is within half a BUMP of the one that would be chosen now.
+    is_still_ahead = abs(wanted.revision - prepared.revision) < BUMP // 2
     wanted = replace(wanted, request=_request(wanted, prepared))
     if prepared.source and prepared.has_data_of(wanted) and has_same_cluster and is_still_ahead:
         # The archive may have grown, but the hosts' markers and flags depend on how far it reached then.
@@ -188,6 +194,7 @@ def switch(site: Site) -> Iterator[Step]:
         yield from prepare(site, recovery, lacking)
         return
     for machine in left:
+        # `guarded_archives` is set if the data is another cluster's, which must not be written to those archives.
         if recovery.guarded_archives and machine.facts.unit(AGENT_UNIT) != Unit():
             yield Disable(machine.alias, "turn off the backup agent", AGENT_UNIT)
         if recovery.source.etcd_members:

@@ -21,6 +21,7 @@ def checks(site: Site) -> Iterator[Step]:
             yield CheckAgent(
                 machine.alias, "check that the continuous backup is current", backups.agent_metrics(machine)
             )
+    # Check the monitoring only if every member is on a reachable host of the inventory.
     if not site.is_complete:
         return
     for alias in site.inventory.monitoring:

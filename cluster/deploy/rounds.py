@@ -4,6 +4,10 @@ The playbook passes a `Request` and gets a `Response` (ops/ansible/plugins/actio
 A secret is durable in the secrets directory before any step that depends on it is returned.
 
 Names in capitals such as PACKAGE, AT, ROTATE and RETIRE are options of `make deploy`, which inventory.py lists.
+
+A *run* of the playbook repeats rounds: observe the hosts, plan, and execute the planned steps. *Facts* are what was
+observed on a host. The *controller* is the machine that runs Ansible, and the *keyring* is the content of its secrets
+directory. A *recovery* is a restore of a backup, a *move* from etcd, or one member continuing alone (recovery.py).
 """
 
 from __future__ import annotations
@@ -77,7 +81,7 @@ class Request:
     """What the playbook passes to a round. The first request of a run has no facts.
 
     Attributes:
-      package, progress: those of the last response.
+      package, progress: the values that the previous round's Response had.
       fetched: by host, the controller's copy of a backup or of etcd's database.
       scratch: a path for a file that lasts as long as the run.
       failure: the error of a step of the last round, while the run may fall back to etcd.
@@ -225,7 +229,7 @@ def _source(request: Request, inventory: Inventory, response: Response) -> Sourc
     known = request.progress.source
     if inventory.from_etcd:
         return _source_of_etcd(request, inventory)
-    if known or request.progress.chosen:
+    if known or request.progress.chosen:  # an earlier round has read the backup, or has decided on the recovery
         return known
     if inventory.survivor:
         return _newest_in_buckets(inventory, response)
@@ -250,8 +254,10 @@ def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) ->
     """The backup as an earlier run of the same command has recorded it, if this run must restore the same point of the
     archive; otherwise None.
 
-    That is so if the earlier run was interrupted recently while the hosts restored the point that AT names, or if it
-    has begun to replace the data, and no second restore is wanted.
+    That is so in two cases:
+
+    - The earlier run was interrupted recently, while the hosts restored the point that the option AT names.
+    - The earlier run has begun to replace the data, and no second restore is wanted.
     """
     recorded = keyring.recovery
     prepared = keyring.prepared
@@ -338,16 +344,19 @@ def _may_fall_back(request: Request, inventory: Inventory) -> bool:
     """Whether a failure of the move may start etcd again. That is so only while kvorum is not known to have served,
     because etcd would lack its writes."""
     facts = request.facts.values()
+    # A host's facts have a `view` if a kvorum member there has reported the cluster's state.
     if request.check or not _takes_from_etcd(inventory) or any(observed.view for observed in facts):
         return False
     keyring = _keyring(inventory)
-    if not (keyring.prepared.id or keyring.recovery.id):  # the move of another secrets directory may have stopped etcd
+    # This secrets directory records no move, so a run with another one may have stopped etcd.
+    if not (keyring.prepared.id or keyring.recovery.id):
         return False
-    # Once the switch has begun, kvorum may be serving on a host that cannot be observed.
+    # Once recovery.json records the switch to kvorum's data, kvorum may be serving on a host that cannot be observed.
     if keyring.recovery.id and _unreachable(request, inventory):
         return False
-    if any(observed.data for observed in facts):  # it may have served between two runs
+    if any(observed.data for observed in facts):  # kvorum may have served between two runs
         return request.progress.may_fall_back
+    # There is something to start again only if the playbook has begun to stop an etcd.
     return any(observed.etcd and observed.etcd.is_retired for observed in facts)
 
 

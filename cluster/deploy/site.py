@@ -3,6 +3,10 @@
 A host is the member whose data it has. Only a host without data is matched by its address or its name. The order of the
 inventory plays no part. A *recovery* replaces the cluster: by a restore, a move from etcd, or one member continuing
 alone (recovery.py).
+
+The playbook works in *rounds*, each of which observes the hosts and then acts. A host's *facts* are what it has
+observed there. `facts.data` describes the member's data directory. `facts.view` is the cluster's state as the member
+reports it, and None unless the member serves. `facts.alone` is the report of a member that runs without a leader.
 """
 
 from __future__ import annotations
@@ -116,8 +120,8 @@ class Machine:
         )
 
     def urls(self, advertise: str, listen: str, default: str) -> tuple[str, ...]:
-        """The URLs of the setting `advertise`, else of the setting `listen`, else `default`. A wildcard host such as
-        0.0.0.0 is replaced by the host's address."""
+        """The URLs of the setting `advertise` or, if it is unset, of the setting `listen`. If both are unset, it is
+        `default`. A wildcard host such as 0.0.0.0 is replaced by the host's address."""
         found = listed(self.settings, advertise, listen) or (default,)
         return tuple(
             settings.with_host(url, self.facts.system.addresses[0]) if settings.is_wildcard(host_of(url)) else url
@@ -249,6 +253,7 @@ class Site:
         replace the data. A run that has found its restore already begun or complete does not count."""
         if not self.inventory.restore and not self.inventory.from_etcd:
             return False
+        # `run.chosen` is the ID of the recovery that this run carries out, and "" until its first round has chosen one.
         return not self.run.chosen or self.run.chosen == self.keyring.prepared.id
 
     def _model_settings(self) -> Settings | None:
@@ -258,7 +263,10 @@ class Site:
         return settings.parse(settings.own_part(text))
 
     def _choose_caller(self) -> Machine | None:
-        """The leader, or else any serving voter, or None. Raises Refusal if leaders disagree about the members."""
+        """The machine of the leader or, if none leads, of any serving voter. None if no voter serves.
+
+        Raises Refusal if leaders disagree about the members.
+        """
         voters = [machine for machine in self.machines if machine.facts.view and machine.facts.view.members]
         leaders = [voter for voter in voters if self.leads(voter)]
         member_lists = {leader.facts.view.members for leader in leaders if leader.facts.view}

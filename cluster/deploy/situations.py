@@ -1,4 +1,10 @@
-"""Recognises a cluster that cannot return by itself, and names the command that recovers it. Pure."""
+"""Recognises a cluster that cannot return by itself, and names the command that recovers it. Pure.
+
+`site.keyring` is the secrets directory, which records the cluster's ID. `site.view` is the cluster's state as a serving
+voter reports it, or None if none serves. `site.holders` are the hosts that count as present members. A machine
+`is_former` if its data is that of a cluster which a recovery has replaced. Its `facts.alone` is the report of a member
+that runs without a leader.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +20,7 @@ _FAILED = (65, 69, 74)
 
 class Lost(Refusal):
     """The refusal for a cluster that cannot return by itself. Its message has the cause, and the commands that recover
-    the cluster. A caller that has read the backup buckets can use `text` to get a command with an exact point."""
+    the cluster. `text` gives the message with an exact point to restore, for a caller that has read the backups."""
 
     def __init__(self, cause: str, site: Site) -> None:
         self.cause = cause

@@ -1,6 +1,9 @@
 """Reads the backup that the option RESTORE names, so that a wrong or damaged one is refused before any host is changed.
 
 The options AT and HISTORY choose a point of an archive. AT can also give the checksum that a snapshot must have.
+
+In an archive, a *history* is the life of one cluster between two restores, and a *chain* is a snapshot and the changes
+that follow it without a gap.
 """
 
 from __future__ import annotations
@@ -200,6 +203,7 @@ def _of_point(reading: Reading, path: str) -> Source:
     size = reading.chain.snapshot.size + reading.chain.change_bytes
     cluster = f"{reading.chain.snapshot.cluster_id:x}"
     highest = max(reading.catalogue.highest_revision, reading.point.revision)
+    # The point records the revision from which the restore bumps, so that all members start at the same revision.
     exact = str(reading.point._replace(bump_base=highest))
     found = Source(
         path, size, reading.point.revision, highest, exact, point.show_time(reading.time), cluster=cluster, keys=keys

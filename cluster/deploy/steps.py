@@ -2,6 +2,10 @@
 
 `says` describes a step to the operator, and contains no secret. The steps of one round run in order on each host, and
 at the same time on different hosts.
+
+A *round* is one list of steps, planned from the *facts* that the hosts have reported about their state. The
+*controller* is the machine that runs the playbook. It has the *secrets directory*, with the cluster's CAs, keys and
+passwords.
 """
 
 from __future__ import annotations
@@ -45,7 +49,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Keep(Step):
-    """Write files into the secrets directory, in this order. It has no host."""
+    """Write files into the secrets directory, in this order. The step's `host` is empty."""
 
     files: dict[str, str] = field(repr=False)
 

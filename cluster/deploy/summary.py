@@ -77,8 +77,8 @@ def of_recovery(inventory: Inventory, run: Run, facts: Mapping[str, Facts]) -> I
 def _undo(inventory: Inventory, facts: Mapping[str, Facts]) -> str:
     """The options of `make deploy` that undo the run's recovery, or "" if it has replaced no data.
 
-    A move from etcd has UNDO. Any other recovery is undone by restoring an old data directory that it has renamed: the
-    one with the newest log, which has every write that the former cluster had acknowledged.
+    A move from etcd is undone with the option UNDO. Any other recovery is undone by restoring an old data directory
+    that it has renamed: the one with the newest log, which has every write that the former cluster had acknowledged.
     """
     if inventory.from_etcd:
         return f"{inventory.recovery} UNDO=yes"

@@ -1,5 +1,10 @@
 """The option SURVIVOR: after a loss of quorum, one member continues alone, and the other hosts then join it.
-recovery.py describes the whole recovery. Pure."""
+recovery.py describes the whole recovery. Pure.
+
+`site.holders` are the hosts that count as present members. `site.caller` is a voter that serves, or None. A machine's
+`position` is the (term, index) of its last log entry, and its `facts.alone` is the report of a member that runs without
+a leader. A machine `is_former` if its data is that of a cluster which an earlier recovery has replaced.
+"""
 
 from __future__ import annotations
 

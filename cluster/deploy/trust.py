@@ -1,10 +1,15 @@
 """The members' TLS files: the first certificates, their renewal, and the rotation of a CA.
 
-Three rules keep every member and client trusted, whichever steps of a round are done:
+A *bundle* is a member's file of trusted CAs, and a *chain* is a certificate followed by its intermediate CAs, both as
+PEM. The playbook's own CAs are in its secrets directory, where each rotation adds a *generation*. A generation is
+*active* until it is *retired*. *Supplied* files are the operator's own, which the inventory names. The *holders* are
+the machines that count as present members; any other machine has yet to join.
+
+Three rules keep every member and client trusted, whichever steps of a round of the playbook are done:
 
 1. Each member's bundle gets every CA that is wanted.
 2. A certificate is issued by a CA only when all members trust that CA.
-3. A CA leaves the bundles only when it is retired, all members are seen, and no certificate of it is in use.
+3. A CA leaves the bundles only when it is retired, all members' files are known, and no certificate of it is in use.
 
 A new CA for peers retires the old one at once. Clients hold copies of their files, so they first get a new certificate
 and both CAs, while the members keep serving with certificates of the old CA until the operator retires it. A renewal
@@ -128,7 +133,7 @@ _renewal_due = lru_cache(maxsize=1024)(reading.renewal_due)
 def is_due(site: Site, chain: str) -> bool:
     """Whether the first certificate of `chain` is due for renewal."""
     first = parsed(chain)[0]
-    # A certificate is backdated, which must not make a new one of a few days due.
+    # A new certificate's start lies in the past. For one that lasts only days, that alone must not make it due.
     is_old = site.now - first.starts > issuing.BACKDATED_SECONDS * 1.5 or first.ends - site.now < issuing.DAY / 2
     return is_old and _renewal_due(first.pem, site.now)
 
@@ -180,6 +185,7 @@ class Domain:
         """
         site = self.site
         has_expired = any(certificate.ends < site.now for chain in self.served for certificate in parsed(chain)[:1])
+        # `site.view` is None if no member has reported the cluster's state.
         return site.is_complete or (site.view is None and not site.unreachable and has_expired)
 
     def is_accepted(self, chain: str) -> bool:
@@ -265,8 +271,8 @@ class Domain:
 
         accepted = self._accepted_authority()
         serving = self._signer_of(self.served)
-        # Keep to the CA of the certificates in use. Once a CA is retired, prefer the active one, if all members trust
-        # it.
+        # Normally keep to the CA that has signed the certificates in use (`serving`). Once a CA is retired, prefer the
+        # active one that all members trust (`accepted`).
         issuer = (accepted or serving) if self.retired else (serving or accepted)
         if not is_pair(installed.chain, installed.key):
             return self._new_certificate(machine, installed, issuer)
@@ -357,8 +363,9 @@ class Domain:
         )
 
     def _common_name(self, machine: Machine) -> str:
-        """The common name for a member's certificate: one that peer-cert-allowed-cn requires, or else "member NAME".
-        With client-cert-auth, the bare name would authenticate as the user of that name."""
+        """The common name for a member's certificate. It is "member NAME", because with client-cert-auth the bare name
+        would authenticate as the user of that name. If peer-cert-allowed-cn is set, a peer certificate gets the first
+        name of that list instead."""
         allowed = settings.listed(machine.settings, "peer-cert-allowed-cn") if self.ca == PEER_CA else ()
         return allowed[0] if allowed else f"member {machine.name}"[: issuing.NAME_BYTES_MAX]
 

@@ -1,5 +1,9 @@
 """What a change of package needs: a check that the new release reads the members' data, a snapshot beforehand, and
-advice on how to return to the former release. Pure."""
+advice on how to return to the former release.
+
+`site` is what the playbook knows of the hosts. `site.holders` are the machines that count as present members, and a
+machine is *current* if it has the inventory's package. Pure.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +67,8 @@ def check(site: Site) -> None:
 def _check_outdated_command(site: Site) -> None:
     """Raise Refusal if a command that was printed before an upgrade would now take the members back to its package."""
     inventory = site.inventory
-    # A printed command pins its package. Such a command is suspect only if it has no recovery left to carry out.
+    # A command that the playbook prints names its package by checksum (`is_pinned`). Such a command is suspect only if
+    # it has no recovery to carry out: the recovery was complete before this run (SKIPPED), or it asks for none.
     only_confirms = bool(inventory.confirm) and not inventory.recovery
     if not inventory.is_pinned or not (site.run.chosen == SKIPPED or only_confirms):
         return
@@ -100,8 +105,8 @@ def _last_snapshot(site: Site) -> str:
 
 
 def snapshot(site: Site) -> Iterator[Step]:
-    """The step that saves a snapshot before the first member gets a new package. There is no step if an interrupted run
-    has saved that snapshot within the last hour."""
+    """The step that saves a snapshot before the first member gets a new package. There is no step if no member serves,
+    or if an interrupted run has saved that snapshot within the last hour."""
     members = [machine for machine in site.holders if machine.facts.data]
     if not site.view or any(map(site.is_current, members)):
         return

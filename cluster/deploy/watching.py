@@ -1,4 +1,8 @@
-"""The steps for the monitoring hosts. monitoring.py describes their files. Pure."""
+"""The steps for the monitoring hosts. monitoring.py describes their files.
+
+`site.holders` are the hosts that count as members, and `site.keyring` is the secrets directory. A systemd unit is
+`stale` if its files have changed since it started. Pure.
+"""
 
 from __future__ import annotations
 

@@ -4,8 +4,9 @@
                   └─ first such call: pin a token slot ──IDENTIFY──▶ the edge adds the slot to all plain calls
 
 A token *slot* is the number by which calls refer to a token that apply already has (cluster/gateway/tokens.py).
-Only the first plain call of a connection goes through Python. Apply trusts the name because it is prefixed with the
-secret that only this node's processes have (cluster/apply/auth/logins.py).
+A *plain* call is one that the gateway only forwards to apply. Python handles only the first one of a connection. Apply
+trusts the name because it is prefixed with the secret that only this node's processes have
+(cluster/apply/auth/logins.py).
 
 JSON calls never use the certificate (Dispatcher._token). Neither do calls that an external JSON gateway forwards over
 gRPC, because its clients are not the certificate's owner (CVE-2018-16886).
@@ -45,8 +46,8 @@ class CertificateUsers:
         self._identified.discard(connection)
 
     def token(self, call: int, flags: int = 0) -> bytes:
-        """The token for a gRPC call that carries none; b"" without a certificate, or if a JSON gateway has forwarded
-        it.
+        """The token for a gRPC call that carries none. It is b"" if the client has no certificate, or if a JSON gateway
+        has forwarded the call.
 
         The first call of a connection also pins a slot for the token, and tells the edge to use it for later calls.
         `flags` are the call's flags from the edge (enum edge_flag).

@@ -14,6 +14,9 @@ renewals on to the leader. Otherwise a slow disk would cost the leases of every 
 A TCP balancer avoids only a closed port, but a liveness probe kills the member behind one. So the port closes where
 etcd would have exited, and stays open during trouble that passes by itself.
 
+A member that cannot serve first *redirects* new calls to the other members. If its trouble lasts, it *has left*, and
+also ends its streams. It *waits* while it has not joined its cluster or got its data yet.
+
 The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
@@ -57,6 +60,7 @@ class ClientPort:
     def update(self, now: int, status: Status, apply_trouble: int, has_apply: bool) -> bool:
         """Choose the mode from the latest reports of raft and apply. Returns whether the mode has changed.
 
+        `status` is raft's report. `apply_trouble` is the code for what keeps apply from serving, or NO_TROUBLE.
         `has_apply` says whether the present apply process has responded.
         """
         availability = self.availability

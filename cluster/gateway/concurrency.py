@@ -24,7 +24,7 @@ the put is unknown, if this process dies, or if the call found the key and it is
 
 There are four deliberate differences from etcd. A repeated call writes its key again. A campaign whose key is gone
 when it would win (its lease has expired) fails instead of reporting leadership. Observe and waiting calls survive a
-compaction. They also survive their token. Pure.
+compaction. They also continue after their auth token has become invalid. Pure.
 """
 
 from __future__ import annotations

@@ -5,11 +5,14 @@ error is etcd's "connection lost" if the process that it waits for exits. If the
 cleans up and leaves neither a call here nor a stream in the watch process. If the client of an observe call reads too
 slowly, its watch is paused like that of any slow watcher.
 
-The first step runs with the client's token, and the later ones as the owner of the call (cluster/ipc/owners.py). So a
-call can wait for longer than its token lasts.
+The first step runs with the client's token, and the later ones as the user who began the call
+(cluster/ipc/owners.py). So a call can wait for longer than its token lasts.
 
 A step builds and parses messages, so it waits for its connection's share of the time (cluster/gateway/jobs.py). The
 steps of a connection run in the order of their causes.
+
+An *operation* is the generator that implements one call. It yields *steps*, such as a call to apply or a watch, and
+gets their results. A call to apply is `needed` if the operation needs its response even after the client is gone.
 """
 
 from __future__ import annotations
@@ -169,7 +172,7 @@ class ConcurrencyCalls:
             case CheckWrite(key):
                 self._check_write(operation, key)
             case WatchRange(key, range_end, start, for_turn):
-                if for_turn:
+                if for_turn:  # it waits for another client to leave the queue, which the latency metrics leave out
                     self._responses.mark_waiting(operation.id)
                 self._unwatch(operation)
                 create = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start)

@@ -9,6 +9,9 @@ The on_... methods handle the events of a call or stream. Events come from the e
 cluster/gateway/http/json_gateway.py for JSON. JSON calls have the INTERNAL bit set in their ids.
 
 The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
+
+A *token slot* is a number under which apply or watch keeps a client's auth token, so that calls only name the slot
+(tokens.py).
 """
 
 from __future__ import annotations
@@ -146,7 +149,7 @@ class Dispatcher:
         self._begin(id, flags, lambda: self._begin_stream(id, method, flags, token))
 
     def _begin_stream(self, id: int, method: int, flags: int, token: bytes) -> None:
-        if flags & edge.HAS_LEADER:
+        if flags & edge.HAS_LEADER:  # the client requires a leader, so the stream must end when there is none
             self.leader.add(id)
         if method == Method.WATCH:
             self.watches.begin(id, token)
@@ -155,7 +158,10 @@ class Dispatcher:
             self.keepalives.begin(id, token, direct=not (flags or id & INTERNAL))
 
     def _token(self, id: int, flags: int, sent: bytes) -> bytes:
-        """The auth token for a call: the one that the client sent, even if invalid, or else its certificate's."""
+        """The auth token for a call: the one that the client sent, even if invalid.
+
+        If a gRPC client sent none, it is the token for the user of its certificate.
+        """
         if flags & (edge.TOKEN | edge.AUTHORIZATION) or id & INTERNAL:
             return strip_bearer(sent)
         return self.certificates.token(id, flags)

@@ -80,7 +80,8 @@ class GatewayLink:
 
     def wait(self, *, ms_max: int, relayed: bool, deferred_ticks: int = 0) -> int:
         """Wait until a message arrives, the edge has events, the next tick is due, or `ms_max` have passed. With
-        `relayed`, plain calls and their responses are forwarded in C without ending the wait (native/src/edge/relay.h).
+        `relayed`, calls that need no handling in Python, and their responses, are forwarded in C without ending the
+        wait (native/src/edge/relay.h).
         Returns the number of calls that were forwarded to apply.
 
         deferred_ticks: the number of ticks that do not end the wait. `receive` yields them afterwards, so none is lost.

@@ -5,6 +5,9 @@
                         ├──other calls, streams──▶ Dispatcher      cluster/gateway/dispatcher.py
                         └──bytes of HTTP/1.1─────▶ JsonGateway     JSON, /health and the like: cluster/gateway/http/
 
+The *edge* is the C code that owns the clients' connections and speaks HTTP/2; this module calls it `front`. The client
+port *serves*, *holds* new connections back while clients are moved to other members, or *refuses* clients.
+
 The gateway's only state is the calls and streams in flight. If it exits, connections break and clients reconnect. If
 apply or watch exits or hangs, all calls in flight there fail with etcd's "connection lost" error, which etcd's
 clients understand to mean that a write may have been applied. The connection to a hung process is replaced, so that the
@@ -72,7 +75,8 @@ COUNT_TICKS = 10
 DEFERRED_TICKS_MAX: Final = 4
 """The most ticks that an idle gateway may sleep through and process late.
 
-It must stay well below outgoing.UNSENT_TICKS and snapshot_streams.HOLD_TICKS, so that those timers stay accurate.
+It must stay well below the timeouts that are counted in ticks (outgoing.UNSENT_TICKS and snapshot_streams.HOLD_TICKS),
+so that they stay accurate.
 """
 STATUS_SECONDS = 0.5
 """The interval at which the gateway asks apply whether there is a leader.
@@ -357,7 +361,8 @@ class Gateway:
             self.front.fail(CONNECTION_LOST.code, CONNECTION_LOST.text, bytes(wire.METHODS.keys() - {Method.WATCH}))
             self.await_apply()
         self.dispatcher.on_lost(process)
-        # Deliver at once: a restarted apply can assign another user to a token slot that the edge still uses.
+        # Deliver at once. The edge refers to a client's auth token by a number, its slot at apply. At a restarted
+        # apply, that slot can get another user's token.
         self.front.deliver(self.dispatcher.responses.drain())
 
     def _on_hanging(self, process: str) -> None:

@@ -4,6 +4,9 @@
 
 They share frames with client calls and are marked by the INTERNAL bit in their ids. As in the edge's ids, the upper
 half of an id is the connection of the client on whose behalf the call is made, or 0 if there is no client.
+
+The *edge* is the gateway's C code that does all I/O with clients. A call names its auth token by a *slot*, a small
+number that was assigned to the token earlier (tokens.py).
 """
 
 from __future__ import annotations

@@ -4,7 +4,8 @@
                             ├─ converting each JSON call       cluster/gateway/http/json_exchange.py
                             └─ `later`: the steps of locks and elections, in order
 
-The gateway cannot read tokens, so an account is the user in a client's certificate, or else its address.
+The scheduler divides its time along this tree, whose nodes are *shares*. The gateway cannot read auth tokens, so an
+account is the user in a client's certificate. For a client without such a user, it is the client's address.
 
 The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """

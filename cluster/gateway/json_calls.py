@@ -1,6 +1,7 @@
 """Counters of the calls that arrive through the JSON API; cluster/runtime/call_counts.py describes the rows.
 
-They are counted as the edge counts gRPC calls (struct edge_method_stats in native/src/edge/edge.h).
+They are counted as the *edge*, the gateway's C code for client sockets, counts gRPC calls (struct edge_method_stats in
+native/src/edge/edge.h).
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@
                the stream. The stream ends at the first error or, as in etcd, once the client has half-closed it and all
                calls have completed
 
+The *edge* is the gateway's gRPC server in C, which sends calls to the apply process in batches. An *internal call* is
+one that the gateway's Python code makes to that process.
+
 Pure.
 """
 

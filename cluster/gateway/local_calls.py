@@ -1,4 +1,7 @@
-"""The etcd API calls that the gateway serves itself: locks, elections, snapshots and health."""
+"""The etcd API calls that the gateway serves itself: locks, elections, snapshots and health.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
+"""
 
 from __future__ import annotations
 
@@ -88,8 +91,9 @@ _TABLE: list[tuple[str, type[Message], Effect, LocalHandler]] = [
 ]
 """The path, request type, effect and handler of each local method.
 
-The writes of locks and elections are RETRIED_WRITE, because their errors are UNKNOWN in etcd. The edge turns their
-UNAVAILABLE into UNKNOWN unless nothing was done, so that client libraries do not resend them.
+RETRIED_WRITE marks a write that client libraries would resend after the status UNAVAILABLE. The edge turns that status
+into UNKNOWN, unless nothing was done. The writes of locks and elections have this mark, because their errors are
+UNKNOWN in etcd.
 """
 
 STREAMS = frozenset(

@@ -48,8 +48,9 @@ def methods() -> list[edge.Method]:
 def _forwarding_flags(method: int, access: Access) -> int:
     """The flags that tell the edge how to forward the calls of `method`.
 
-    A unary method that requires a user gets PROVES: its success shows that the client has a valid token. At the limit
-    of connections, the edge closes those of such clients last.
+    A unary method gets PIPE, with which the edge batches its calls for the apply process. One that requires a user also
+    gets PROVES: its success shows that the client has a valid token. At the limit of connections, the edge closes those
+    of such clients last.
     """
     unary: int = edge.PIPE if access is Access.ANYONE else edge.PIPE | edge.PROVES
     return _STREAM_FLAGS.get(method, unary)

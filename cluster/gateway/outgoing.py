@@ -3,10 +3,10 @@
     records ──▶ to_apply, to_watch ──flush──▶ frames within the size of a batch ──▶ sockets
     calls ──▶ are held for batching (cluster/gateway/batcher.py) ─────┘    └─ unsent frames, for each process
 
-Records for the same process stay in order, and neither process waits for the other. When SIZES.unsent wait for
-apply, the gateway must not read from the edge. When as many wait for watch, it must refuse requests to watch. A process
-that accepts nothing for UNSENT_TICKS is treated as if it had exited: its frames are dropped, and the clients get an
-error.
+Records for the same process stay in order, and neither process waits for the other. When SIZES.unsent bytes wait
+for apply, the gateway must not read from the edge. When as many wait for watch, it must refuse requests to watch. A
+process that accepts nothing for UNSENT_TICKS is treated as if it had exited: its frames are dropped, and the clients
+get an error.
 
 The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
@@ -120,7 +120,7 @@ class Outgoing:
         return not (self._apply.size or self.to_apply or self._batcher.held or self._apply.clients.has_unannounced)
 
     def count_relayed(self, calls: int) -> None:
-        """Count calls that the C relay forwarded to apply, bypassing this queue."""
+        """Count calls that the gateway's C code has forwarded to apply by itself, bypassing this queue."""
         self._batcher.sent += calls
 
     @property

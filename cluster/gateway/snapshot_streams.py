@@ -9,8 +9,10 @@ reading. A call therefore uses the memory of one chunk, plus the edge's buffer f
 the snapshot is cancelled. If apply exits, the stream fails with "connection lost"; the partial file has no checksum, so
 etcd's tools reject it.
 
-Only the first request has the client's token, because a stream cannot replace one that expires. The others have the
-node's, and apply checks them against the permissions of the same user. Pure.
+Only the first request has the client's auth token, because a stream cannot replace one that expires. The other requests
+have the node's token, and apply checks them against the permissions of the same user.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py). Pure.
 """
 
 from __future__ import annotations

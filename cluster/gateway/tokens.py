@@ -7,8 +7,8 @@ A token is sent to each process once. When all slots are in use, the least recen
 in order, so earlier calls still run with the old token. A restarted process has no slots, and rejects calls that refer
 to one until the token is sent again.
 
-The edge adds slots to calls on its own (cluster/gateway/certificate_users.py), so those slots are pinned and never
-reassigned. Pure.
+The *edge*, the gateway's C code for client I/O, by itself adds a slot to the calls of a client that has a certificate
+(cluster/gateway/certificate_users.py). So those slots are *pinned*: they are never reassigned. Pure.
 """
 
 from __future__ import annotations

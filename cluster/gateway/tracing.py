@@ -5,6 +5,8 @@
 
 The edge reports only traced calls, so other calls cost nothing here. If the collector is unreachable or too slow, spans
 are dropped with a log message; no call waits for it. This module is imported only when tracing is enabled.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations

@@ -3,12 +3,16 @@
     messages and closes of gRPC streams ──▶ the edge, in runs      a shared record ──▶ each of its streams
     bookmarks, and records of JSON and internal watches ──▶ the dispatcher
 
-Frames that have only messages of gRPC streams usually do not come here: the relay forwards them in C.
+Frames that have only messages of gRPC streams usually do not come here: C code forwards them directly.
 
 If the gateway is behind, several shared records wait for the same watchers. They are joined up to JOINED_BYTES, under
 the last one's header. That saves a write for each watcher, and a message at each client.
 
 The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
+
+A *shared record* is one response for several watchers. A *bookmark* is a progress notification that the gateway keeps,
+to send if it must end the stream itself. The INTERNAL bit in an id marks a stream that was opened in this process, such
+as a JSON client's, and that the edge therefore does not know.
 """
 
 from __future__ import annotations

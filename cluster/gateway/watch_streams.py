@@ -3,8 +3,9 @@
     open ──dismiss──▶ ending ──the watch process sends its final notifications and the error──▶ ended
       └──────────────────┴────abort: it has exited, hangs, or accepts no more requests─────────▶ ended
 
-An abort sends the stream's bookmarks in place of the final notifications (cluster/watch/dismissal.py). They must reach
-the edge before it is given a further frame of the watch process, which could hold a later event. Pure.
+A *bookmark* is a progress notification that the watch process has left here in advance. An abort sends the stream's
+bookmarks in place of the final notifications (cluster/watch/dismissal.py). They must reach the *edge*, the gateway's C
+code for client I/O, before it is given a further frame of the watch process, which could hold a later event. Pure.
 """
 
 from __future__ import annotations

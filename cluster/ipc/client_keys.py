@@ -133,7 +133,8 @@ class GuardedPort:
         self._keys = keys
         self._removed: dict[bytes, str] = {}
         self._install()
-        # If the port uses the node's own key, every client learns of it from the advice, so that is not a refusal.
+        # With a key that the node has generated itself, every client first connects without CURVE, and learns of the
+        # key's file from the advice. So such a connection is not counted as refused.
         poller.advise(socket, advice, counted=not keys.is_node_key)
 
     def tick(self) -> None:

@@ -6,6 +6,9 @@
 The node adopts the id that MemberAdd assigned to its peer URLs. As in etcd, --initial-cluster must name exactly the
 members that the cluster has, by the same URLs or by ones that resolve to the same addresses.
 A difference indicates a mistake, perhaps the wrong cluster, and is reported.
+
+A cluster's *snapshot ID* identifies the snapshot from which its members were restored, and is 0 if they started empty.
+`presence_seconds` is how long a starting node waits for members that may be down.
 """
 
 from __future__ import annotations
@@ -153,8 +156,8 @@ def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int,
 def restore_conflict(config: NodeConfig) -> str:
     """The error message if the peers of this restored member have formed a cluster without it; otherwise "".
 
-    Blocks until a peer responds, which a peer does only after it has bootstrapped. A peer with another token belongs to
-    the cluster that is being replaced, and is ignored.
+    Blocks until a peer responds, which a peer does only after it has bootstrapped. A peer with another
+    --initial-cluster-token belongs to the cluster that is being replaced, and is ignored.
     """
     responses = filter(None, _responses(_peer_addresses(config), config))
     response = next(response for response in responses if relation(config, response.sighting) is Relation.OWN)
@@ -228,6 +231,7 @@ def _joined(config: NodeConfig, response: JoinResponse) -> NodeConfig:
     own = next(member.id for member in named if member.name == config.name)
     # If the membership has never changed, this node was not added: it is one of the first members, and starts late.
     # Otherwise it has joined, and learns the voters from a change of the membership.
+    # Only a membership that a change has produced has a `proposer`.
     joined = bool(response.roster.proposer or response.roster.removed)
     return config._replace(
         cluster_id=response.cluster_id, member_id=own, members=named, joined=joined, snapshot_id=response.snapshot_id

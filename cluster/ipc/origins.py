@@ -5,7 +5,9 @@
 
 If a call comes through a gateway, the upper half of its id identifies the client's connection; 0 there marks the
 gateway's own calls. Only processes of this node are trusted to report clients: they use a local socket in a directory
-that is closed to others. Pure.
+that is closed to others.
+
+An `identity` names one connection to this process: a native client's, a gateway's, or another local process's. Pure.
 """
 
 from __future__ import annotations
@@ -15,9 +17,9 @@ from typing import NamedTuple
 
 PURGE_TICKS = 100
 CLOSED_MAX = 4096
-"""How many addresses of a gateway's disconnected clients are collected before they replace the previous collection.
-That also happens every PURGE_TICKS. So an address stays known for at least that time, or until this many more clients
-have disconnected."""
+"""The size of a generation of remembered addresses of gateways' disconnected clients. Two generations are kept, and a
+new one begins when the current one is full, and every PURGE_TICKS. So an address stays known for at least that time, or
+until this many more clients have disconnected."""
 JSON_CALL = 3 << 30
 """The two bits that mark the id of a call as one from a JSON client. No call from a gRPC client has both: an HTTP/2
 stream id never has the upper bit, and the calls that the gateway makes for such a client never have the lower one."""
@@ -54,8 +56,8 @@ class Origins:
         self._ticks = 0
 
     def record_client(self, identity: bytes, connection: int, address: bytes) -> bool:
-        """Record a gateway's client; `address` b"" means that it has disconnected. Returns False if the sender is not a
-        process of this node."""
+        """Record a gateway's client; `address` b"" means that it has disconnected. The upper half of `connection`
+        identifies the client, as in a call's id. Returns False if the sender is not a process of this node."""
         if self._address(identity) != "":
             return False
         clients = self._clients.setdefault(identity, {})
@@ -71,7 +73,7 @@ class Origins:
     def of(self, identity: bytes, id: int) -> Origin | None:
         """The origin of this call or stream. None for an internal call of this node."""
         clients = self._clients.get(identity)
-        if clients is None:
+        if clients is None:  # the sender has reported no clients, so it is itself the caller
             address = self._address(identity)
             return Origin(address or "", "native") if address != "" else None
         if not id >> 32:
@@ -101,8 +103,8 @@ class Origins:
         return bool(id >> 32 and identity in self._clients)
 
     def tick(self) -> None:
-        """Every PURGE_TICKS, forget the gateways that have disconnected, and the older
-        addresses of disconnected clients."""
+        """Every PURGE_TICKS, forget the gateways that have disconnected, and the older generation of addresses of
+        disconnected clients."""
         self._ticks += 1
         if self._ticks % PURGE_TICKS == 0:
             self._closed_earlier = self._closed

@@ -4,10 +4,10 @@ port").
     apply: Passer ── the descriptor, the Hello and the connection's state ──▶ Adopter: watch
                   ◀────────────── a byte for each one that it has taken ─────
 
-The link is a SOCK_SEQPACKET socket in the run directory, and nothing on it blocks. Once a connection is detached, apply
-neither reads nor writes it. It only keeps the descriptor until the watch process has taken the connection, so that it
-can end one that waits for a hung process. If either process dies, the kernel closes the descriptors in between, and
-their clients connect again.
+A client asks for the transfer in its first call, *Hello*. The link is a SOCK_SEQPACKET socket in the run directory, and
+nothing on it blocks. Once a connection is detached, apply neither reads nor writes it. It only keeps the descriptor
+until the watch process has taken the connection, so that it can end one that waits for a hung process. If either
+process dies, the kernel closes the descriptors in between, and their clients connect again.
 """
 
 from __future__ import annotations

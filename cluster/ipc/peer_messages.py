@@ -1,6 +1,9 @@
 """The messages between members, apart from those of the consensus core (cluster/raft/message.py).
 
-Members of different releases exchange them during an upgrade, so their meaning and their encoding never change.
+Each member's log gets a random *log id* when it is created. Peers remember it, and so notice a member that has lost its
+data and returns with a new log.
+
+Members of different releases exchange these messages during an upgrade, so their meaning and encoding never change.
 cluster/ipc/peer_protocol.py numbers them, and cluster/replica/links/peer_codec.py encodes them. Pure.
 """
 
@@ -28,7 +31,8 @@ class QuorumSilence(NamedTuple):
 
 
 class Introduction(NamedTuple):
-    """Tells a peer the id of the log that `sender` has (cluster/replica/identity/participation.py)."""
+    """Tells a peer the random id of the log that `sender` has, so that the peer can compare it with the id that it has
+    recorded for that member (cluster/replica/identity/participation.py)."""
 
     sender: int
     log_id: int
@@ -36,7 +40,8 @@ class Introduction(NamedTuple):
 
 class Verdict(IntEnum):
     """A peer's response to an introduction. EMPTY and STARTED accept the log id, and tell whether the peer itself has
-    data (STARTED) or not. REPLACED means that the peer knows another log of that member. The numbers never change."""
+    data (STARTED) or not. REPLACED means that the peer has recorded another log id for the introduced member, which has
+    therefore lost its earlier log. The numbers never change."""
 
     EMPTY = 0
     STARTED = 1

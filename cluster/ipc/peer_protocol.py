@@ -33,7 +33,8 @@ SNAPSHOT_NEEDED: Final = 10
 MEMBERS: Final = 11
 PING: Final = 12
 PONG: Final = 13
-"""The response to a PING, with the same number. If that has the bit WANTS_CLOCKS, the body has the sender's clocks."""
+"""The response to a PING, with the same number. If the number has the bit WANTS_CLOCKS, the body has the
+responder's clocks."""
 FETCH: Final = 14
 """A request for a snapshot, or a chunk of one (cluster/replica/links/snapshot_relay.py)."""
 VERIFY_TICKET: Final = 15
@@ -43,7 +44,8 @@ RAFT_WITH_SESSIONS: Final = 18
 """The type that replaces RAFT once the log has client sessions. Release 89e0005, which would apply resent writes twice,
 drops this type, so it gets neither entries nor votes."""
 FORCED_OUT: Final = 19
-"""A notice that precedes REMOVED if the cause was --force-new-cluster (cluster/replica/identity/second_cluster.py)."""
+"""A notice that precedes REMOVED, the message that tells a member of its removal, if the cause was --force-new-cluster
+(cluster/replica/identity/second_cluster.py)."""
 APPLICATION: Final = 20
 """An empty member's request to be added, and the response (cluster/replica/identity/auto_join/)."""
 APPLICATION_HEAD: Final = HEAD.pack(VERSION, APPLICATION, 0, 0, 0)

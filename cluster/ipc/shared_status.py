@@ -1,7 +1,8 @@
-"""Raft's last Status, apply's trouble and watch's ticks, in memory that all processes of a node share.
+"""The health of the raft, apply and watch processes, in memory that all processes of a node share.
 
-They decide when clients leave (cluster/serving/availability.py). Messages would pass through apply, and so stop when
-they matter most. A reader can see fields of two consecutive reports, which at worst delays a decision.
+It consists of raft's last Status, the reason why apply cannot serve (its *trouble*), and watch's count of ticks. They
+decide when clients are sent to other members (cluster/serving/availability.py). Messages would pass through apply, and
+so stop when they matter most. A reader can see fields of two consecutive reports, which at worst delays a decision.
 """
 
 from __future__ import annotations

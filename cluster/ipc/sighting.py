@@ -6,7 +6,7 @@ members send it with their membership (cluster/replica/identity/cluster_tokens.p
 
     OWN        the cluster has the node's --initial-cluster-token
     FOREIGN    it has named all of its tokens, and the node's is not among them
-    UNKNOWN    any other, which may be the node's own
+    UNKNOWN    any other cluster, which may be the node's own
 
 A node without a token does not claim to begin another cluster, so every cluster at a listed address is its own. Members
 of 0.6.0 or earlier send no identity, so for them the token is inferred from the IDs, where that is possible. Pure.
@@ -35,9 +35,10 @@ class Relation(IntEnum):
 
 
 class Sighting(NamedTuple):
-    """A message of the running member `sender`, or its response to a JOIN request. Tokens are fingerprints.
+    """A message of the running member `sender`, or its response to a JOIN request. Tokens are given as hashes.
 
     Attributes:
+      history_id: the cluster's ID, combined with the ID of the snapshot from which it was restored, if any.
       receiver: the ID that the cluster has for this node's peer address; 0 if the node has asked a listed member.
       urls, removed: the peer URLs of the present and of the removed members, separated by commas. They are empty if the
         message has no membership.

@@ -3,6 +3,8 @@
     libzmq's I/O thread ──accepted, disconnected, no handshake──▶ SubscriberLimit ──shutdown()──▶ the connection
                                         a topic was granted ─────▶
 
+A *topic* is the secret name under which the changes for a group of watchers are published (cluster/watch/broadcast.py).
+
 A connection beyond the limit evicts the oldest unauthenticated one, which is one that was never granted a topic. Only
 authorized clients know a topic, so the evicted connection is unauthorized, or its client reconnects at once. But every
 connection starts out unauthenticated. So while those fill at most a quarter of the limit, the oldest authenticated

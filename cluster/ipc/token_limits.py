@@ -20,6 +20,6 @@ SLOTS_MAX: Final = 4096
 PINNED_MAX: Final = 16384
 """The number of token slots that a gateway never reassigns. They are for the users that client certificates name."""
 HIGHEST_SLOT: Final = 65535
-"""The highest slot that fits into the `status` of a record."""
+"""The highest slot that a request can name, in the 16-bit `status` field of its header (kvorum/wire.py)."""
 
 assert SLOTS_MAX + PINNED_MAX <= HIGHEST_SLOT

@@ -129,8 +129,8 @@ class Raft(ReadIndexes):
 
     @property
     def alone(self) -> bool:
-        """Whether this member is the leader of a single-member cluster with no membership change pending. Until one is
-        proposed, only this member serves clients."""
+        """Whether this member is the leader of a single-member cluster with no membership change pending. Until a
+        change is proposed, only this member serves clients."""
         leading = self._leading
         return bool(
             leading
@@ -164,6 +164,7 @@ class Raft(ReadIndexes):
         followers commit by themselves (offers.py).
         """
         in_flight = self.writes.in_flight
+        # `offers.near` lists the followers that the leader has chosen to commit by themselves.
         if not in_flight or self._leading is None or self._leading.offers.near:
             return bool(in_flight)
         if self.log.committed > self.log.stable_index or self._leading.waits_for_own_disk:
@@ -492,8 +493,8 @@ class Raft(ReadIndexes):
             self._send(Message(MessageType.HEARTBEAT_REPLY, leader, self.id, self.term, context=context))
 
     def _reported(self) -> int:
-        """The index that a follower reports in response to a heartbeat: its last durable entry if that is of this term,
-        or else 0. The follower cannot have committed more through the leader's offers, even before a crash (offers.py).
+        """The index that a follower reports in response to a heartbeat: its last durable entry, or 0 if that is not of
+        this term. The follower cannot have committed more through the leader's offers, even before a crash (offers.py).
         """
         stable = self.log.stable_index
         return stable if self.log.matches(stable, self.term) else 0

@@ -7,11 +7,11 @@
              a leader of this term, or any higher term, or no contact with a quorum for an election timeout
 
 **After a crash of the leader** (`replace_leader`), all followers ask for pre-votes at the same moment, so no random
-timeout separates them. For one election timeout they *hurry*, and rank takes the place of chance: the longer log, then
-the higher ID. A pre-candidate withdraws in favor of one of higher rank. It refuses one of lower rank and asks it in
-return, because that member may have ignored the first request while it still had a leader. If two become candidates all
-the same, which takes more than three voters, the higher one soon tries again. These rules only withhold or repeat
-pre-votes, so they cannot affect safety.
+timeout separates them. For one election timeout they *hurry*, and rank takes the place of chance: the more up-to-date
+log, then the higher ID. A pre-candidate withdraws in favor of one of higher rank. It refuses one of lower rank and asks
+it in return, because that member may have ignored the first request while it still had a leader. If two become
+candidates all the same, which takes more than three voters, the one of higher rank soon tries again. These rules only
+withhold or repeat pre-votes, so they cannot affect safety.
 
 `Elections` is a base class of `Raft` (core.py), which adds log replication, reads and membership changes. Pure.
 """

@@ -16,7 +16,7 @@ removal. A member that lacks the beginning of this log needs a snapshot, which t
 
 An *offer* lets a follower that forms a majority with the leader commit entries by itself. It is *open* until the leader
 has committed them too (offers.py). A *round* is a numbered set of heartbeats, whose responses confirm the leadership
-for linearizable reads (reads.py).
+for linearizable reads (reads.py). A member's *window* is the limit on its unacknowledged appends (`Progress.inflight`).
 
 Pure.
 """
@@ -307,7 +307,7 @@ class Leadership:
         progress = self._progress.get(m.sender)
         if progress is None:
             return
-        # A release before 0.7.0 returns the request for a REPORT unread, and cannot take offers.
+        # A release before 0.7.0 returns the request for a REPORT (`force`) unread, and cannot take offers.
         if m.force:
             self.offers.on_old_member(m.sender)
         progress.recent_active = True
@@ -383,8 +383,9 @@ class Leadership:
         commit = min(progress.match, self._log.committed)
         progress.sent_commit = max(progress.sent_commit, commit)
         heartbeat = Message(MessageType.HEARTBEAT, peer, self._id, self._term, commit=commit, context=round)
-        # Ask for a REPORT of the member's disk: only members that report get offers, and reads wait for the reports
-        # while an offer is open.
+        # `force` asks the member to respond with a REPORT of its last durable index. That is needed in two cases. If
+        # some follower is close enough to gain from offers (`offers.near`), it gets them only once it has reported. And
+        # while an offer is open, reads wait for the reports.
         heartbeat.force = bool(self.offers.near) or self.has_open_offer
         self._send(heartbeat)
 

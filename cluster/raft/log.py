@@ -15,8 +15,8 @@ If the tail exceeds its limit, its oldest entries are dropped, but none after `s
 from the store is on disk and is not being replaced: replacing an entry lowers `stable_index` and makes the tail begin
 at or before it.
 
-Entries that the member's own store holds durably can be released (log compaction). `prev` then moves forward, and the
-disk may reuse their space at any time. A snapshot replaces the whole log (`restore`).
+Entries that the member's key-value store holds durably can be released (log compaction). `prev` then moves forward,
+and the disk may reuse their space at any time. A snapshot replaces the whole log (`restore`).
 
 The log also knows the configuration of the cluster at each of its entries (membership.py).
 

@@ -21,7 +21,7 @@ changes ago, whose majorities may have no member in common with the present ones
 A request names the configuration that it was validated against, so a concurrent change is validated again and a
 duplicate is applied once. A removal has four traps:
 
-- A removed member can have a longer log than the last voter that still counts it, so that neither could win an
+- A removed member can have a more up-to-date log than the last voter that still counts it, so that neither could win an
   election. It therefore answers a vote request with the commit index of its removal.
 - A restarted voter may not know that its last change is committed, and would wait for removed voters. Every member that
   sees its candidacy sends it the commit index.

@@ -12,6 +12,8 @@ The body is a separate part of the ZeroMQ message, so long data is not copied to
 exactly one encoding: `encode` returns the same bytes that `decode` accepted. A decoded message may be stale or meant
 for another member, but it has the shape that the core expects. For anything else `decode` raises `MalformedMessage`.
 Pure.
+
+Below, `index`@`log_term` stands for the log entry with that index and term.
 """
 
 from __future__ import annotations

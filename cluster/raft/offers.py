@@ -15,12 +15,13 @@ Nothing is stored. A crash forgets an offer, or a commit, whose entry is on two 
 
 **Reads.** An offer is *open* until the leader has committed its index. Meanwhile a follower may have acknowledged a
 write that the leader's commit index lacks, but none beyond the highest offer. That index is a read's *bound*. The read
-goes on when its bound is committed, or when each member with an open offer has responded to the read's round with a
-REPORT of its disk. The leader commits what they report, so its commit index then covers theirs, and reads continue
-while both followers' disks stall. A follower's commit index would not do as a report, because a crash lowers it.
+goes on when its bound is committed, or when each member with an open offer has responded to the read's *round* (the
+heartbeats that confirm the leadership for it) with a REPORT of how far its log is on disk. The leader commits what they
+report, so its commit index then covers theirs, and reads continue while both followers' disks stall. A follower's
+commit index would not do as a report, because a crash lowers it.
 
 If one follower is gone with an open offer, and the other's disk stalls, nobody can know whether the entry is committed,
-and reads wait. Renewals do not: they look ahead to the bound (cluster/apply/leases/lookahead.py).
+and reads wait. Lease renewals do not: they preview the entries up to the bound (cluster/apply/leases/lookahead.py).
 
 **Recipients.** An offer saves the round trip to the nearest follower. It can cost a read the further distance to its
 recipient, so it goes only to members that are less than twice as far. There are no offers while a voter has a backlog:

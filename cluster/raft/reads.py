@@ -101,7 +101,7 @@ class Reads:
         index.
 
         A round whose bound is above `committed` keeps waiting, unless its number is at most `reported`: the last round
-        in which all members with an open offer have reported.
+        in which all members with an open offer have told the leader how much of the log is on their disks.
         """
         confirmed: list[tuple[Read, int]] = []
         while self._rounds and self._rounds[0].number <= number:
@@ -133,6 +133,8 @@ class Reads:
         return list(self._forwarded)
 
     def set_bound(self, request: int, bound: int) -> None:
+        """Record the bound that the leader has sent for a pending request. `complete_up_to` ends the request once that
+        index is committed."""
         if request in self._forwarded:
             self._bounds[request] = bound
 

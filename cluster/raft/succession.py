@@ -7,8 +7,9 @@ The leader refuses writes during a transfer, so health comes first. The voters a
     3. distance   it has every committed entry, so it is among the fastest to acknowledge; then the round trip
 
 A leader without a problem yields only to a strictly higher priority, so such moves form no cycle. The member must also
-have been steady for a probation in this term. Each attempt doubles its next probation, so a member that keeps crashing,
-or that fails to take over, disturbs the cluster less and less. An orderly handover, as for a restart, ends that.
+have responded and kept up without a break for a period in this term, its *probation*. Each attempt to yield to it
+doubles its next probation, so a member that keeps crashing, or that fails to take over, disturbs the cluster less and
+less. An orderly handover by that member, as for a restart, resets its probation.
 
 Any choice is safe, because the successor must win an election. Pure.
 """
@@ -55,8 +56,8 @@ class Succession:
 
     def tick(self, voters: Mapping[int, Progress]) -> None:
         """Advance the time, and count for each voter how long it has been silent and how long it has been steady. A
-        voter is steady if it is active, has reported no problem, and has the entries that were committed an election
-        timeout ago."""
+        voter is steady if it has responded within an election timeout, has not reported that it can't lead, and has the
+        entries that were committed an election timeout ago."""
         self._ticks += 1
         self._commits.appendleft(self._log.committed)
         for id, progress in voters.items():

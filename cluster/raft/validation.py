@@ -47,8 +47,11 @@ def validate_message(raft: Raft, m: Message) -> str:
 
 
 def _validate_in_current_term(raft: Raft, m: Message) -> str:
-    """The reason why a response or proposal of the current term is impossible, or "". A response must match a request
-    of this member, and a member proposes only for its own clients."""
+    """The reason why a response or proposal of the current term is impossible, or "".
+
+    A response cannot confirm an entry or a round of read confirmations that this leader has not begun, or a vote
+    request that this member has not sent yet. A member proposes only for its own clients.
+    """
     if m.type is MessageType.APPEND_REPLY:
         if raft.leader == raft.id and not m.reject and m.index > raft.log.last_index:
             return f"it acknowledges entry {m.index}, and the log ends at {raft.log.last_index}"

@@ -24,8 +24,8 @@ crash:
     3  the snapshot replaces the store                    the log begins after the store's last entry: do step 3 again
     4  later entries are applied                          an ordinary restart
 
-The member acknowledges the new log to the leader only after step 2 is durable. A member releases only entries that its
-own store holds durably, so it never needs a snapshot because of a crash.
+The member acknowledges the new log to the leader only after step 2 is durable. A member discards old log entries only
+if its own store holds them durably, so it never needs a snapshot because of a crash.
 
 **A full disk stops no member.** A leader refuses proposals. A follower appends the entries that fit on its disk and
 does not acknowledge the others, so the leader resends them, one message with each heartbeat. Both continue with what

@@ -120,8 +120,9 @@ def _build(
 def _serve(process: Process, node: NodeConfig, opened: OpenedLog, link: RaftLink, raftd: Raftd) -> int:
     """Run the loop until the process is asked to stop, or a fault ends it. Returns the exit code.
 
-    Besides the turns, this records the member's admission to its cluster in the data directory, once. While a restored
-    member waits for its admission, it also checks that the peers have not formed a cluster without it.
+    Besides the turns, this records the member's admission to its cluster in the data directory, once. A member is
+    admitted when its peers have accepted its log. While a restored member waits for that, this also checks that the
+    peers have not formed a cluster without it.
     """
     process.freeze_heap()
     heap = Heap()
@@ -133,6 +134,7 @@ def _serve(process: Process, node: NodeConfig, opened: OpenedLog, link: RaftLink
             if not is_recorded and identity.has_begun:
                 is_recorded = True
                 opened.records.record_admission()
+                # The member no longer applies for a new ID (--auto-join).
                 link.is_applying = False
             link.wait(idle=raftd.idle, disk=raftd.core.waits_for_disk)
             raftd.turn()
@@ -194,6 +196,7 @@ def main(argv: Sequence[str]) -> int:
         link = RaftLink(node, metrics, opened.wal.fileno())
     except OSError as error:
         return process.fatal(exit_for_setting(error), str(error))
+    # With --auto-join, a member that is not admitted yet may apply to its cluster for a new ID.
     link.is_applying = opened.may_apply
     try:
         raftd = _build(process, node, opened, link, metrics, epoch)

@@ -5,8 +5,8 @@
 
 The two differ while this member catches up, for example after it was added or was down for long. The members in its
 store may have left by then, and it needs the current ones to make progress. Conversely, a member may know of a removal
-that its core does not know to be committed, and then needs the removed member to confirm the commit. So this member
-connects to the members of both.
+that its Raft core does not know to be committed, and then needs the removed member to confirm the commit. So this
+member connects to the members of both.
 
 A removed member may not know of its removal, because it was down or partitioned, and would wait for a leader forever.
 So any member that gets a message from a removed member notifies it of the removal. Pure.
@@ -82,8 +82,9 @@ class Peers:
         return True
 
     def _merge(self) -> None:
-        """Recompute `urls` and `removed` from the two memberships, and forget the contacts with other members. Members
-        that only the store still lists are left out as far as they would exceed the limit on connections."""
+        """Recompute `urls` and `removed` from the two memberships, and forget the last contact with each member that is
+        no longer in `urls`. Members that only the store still lists are left out of `urls` as far as they would exceed
+        the limit on connections."""
         both = self.store.urls | self.newest.urls
         departed = [id for id in both if id not in self.newest.urls]
         unlinked = {self._own, *departed[LINKS_MAX - len(self.newest.urls) :]}

@@ -3,6 +3,8 @@
     edge (C) ──┐
     JSON API ──┴─ added up once a second ──▶ <metrics directory>/NAME.calls, JSON ──▶ supervisor, for /metrics
 
+The *edge* is the gateway's C code that serves gRPC (native/edge.py).
+
 Each *series* is a key and a row of numbers that only increase, so the rows of several gateways, or of a process and its
 predecessor, are added element-wise. A metric set (cluster/runtime/metric_set.py) can't hold them, because the client
 versions aren't known in advance.

@@ -32,7 +32,8 @@ def read() -> dict[str, float]:
     if not state:
         return {}
     try:
-        # The unit's own time counts too: a release that kept no record may have enabled the timer long ago.
+        # Count from when the timer was enabled or, if later, when its unit file was installed. A release that kept no
+        # record may have enabled the timer long ago.
         expected_since = max(TIMER_LINK.lstat().st_mtime, TIMER_LINK.stat().st_ctime)
     except OSError:  # no link, or one that leads nowhere
         return {}

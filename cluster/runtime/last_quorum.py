@@ -7,7 +7,7 @@ A *second cluster* arises if --force-new-cluster is used on one member while the
 
 New peers are written to a new file, which is synced and renamed. A new time only overwrites its digits in the first
 sector, without a sync. So a crash leaves a valid file, whose time can be half a minute early after a power loss. A
-member without a readable file starts unchecked.
+member without a readable file starts without the check for a second cluster.
 """
 
 from __future__ import annotations

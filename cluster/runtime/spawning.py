@@ -18,7 +18,7 @@ def spawn(arguments: list[str], *, inherit: int | None = None, environment: dict
     only stdout, stderr and the file descriptor `inherit`; its stdin is /dev/null. Raises OSError if the system can't
     start a process.
     """
-    if sys.flags.isolated:  # as in the release tree, whose Python must not load the packages of the host's
+    if sys.flags.isolated:  # as for a release's bundled Python, which must not load the host's Python packages
         environment = {name: text for name, text in environment.items() if not name.startswith("PYTHON")}
         environment["PYTHONNOUSERSITE"] = "1"
     root = str(Path(__file__).resolve().parents[2])

@@ -1,4 +1,4 @@
-"""The one way to a client, for the apply and watch processes: connections, their input and output, and their memory.
+"""How the apply and watch processes talk to clients: connections, their input and output, and their memory.
 
     socket ──▶ Intake ──▶ the process's jobs (cluster/scheduler.py) ──▶ Outbox ──▶ socket
                   └──────────────── each byte is charged to a connection ───┴──▶ Budget

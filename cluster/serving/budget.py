@@ -30,6 +30,8 @@ nothing to read, one waiting response is always *first*, and is completed regard
 as soon as it is finished, so no client's pace decides how long the others wait. Clients that withhold leave the last
 quarter of the room to the others, and their reads that wait for it are refused after WITHHELD_TICKS.
 
+SIZES.unread is the process's budget for unread responses, and SIZES.unread_max is its hard limit.
+
 At SIZES.unread of unread responses, no one is first. The largest holders are then disconnected, if others have waited
 PATIENCE_TICKS and the readers have freed almost nothing meanwhile. Those that have read something go last, but no
 client's pace alone decides, because socket buffers hide it for seconds. Events and the responses to writes cannot

@@ -1,4 +1,8 @@
-"""The connections to a process's port: those of native clients, and those of this node's other processes. Pure."""
+"""The connections to a process's port: those of native clients, and those of this node's other processes.
+
+Messages (*records*) are joined into *frames* for sending. A large response can be sent in *parts*. A connection's
+*holder* is its account in the memory budget (cluster/serving/budget.py). Pure.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,8 @@ class OpenRecord:
 class Connection:
     """The state of one connection: its memory, and its unsent output.
 
-    `address` is "" for a process of this node. The Outbox manages the attributes from `records` on.
+    `address` is a native client's IP address, and "" for a process of this node. The Outbox (outbox.py) manages the
+    attributes from `records` on.
     """
 
     def __init__(self, identity: bytes, address: str, holder: Holder) -> None:
@@ -61,14 +66,14 @@ class Connection:
         self.address = address
         self.holder = holder
         self.gone = False
-        self.accepts_parts = False  # a native client has said so in its Hello
+        self.accepts_parts = False  # whether the client's Hello has said that it accepts responses in parts
         self.in_parts: set[int] = set()  # the IDs of its replies of which only some parts are sent
         self.check_at = 0  # its index in Connections._checks
         self.records: list[bytes | OpenRecord] = []  # not yet in a frame
         self.frames: deque[bytes] = deque()  # frames that the socket's queue has refused
         self.new_bytes = 0  # the size of `records`
         self.unsent_bytes = 0  # the size of `frames`
-        self.queued_bytes = 0  # in its queue when that was last measured, and sent since
+        self.queued_bytes = 0  # the size of the socket's queue when it was last measured, plus the bytes sent since
         self.backlog = 0  # what `holder` is charged for its frames and its queue
         self.read_at = 0  # the tick at which the backlog began or last shrank
         self.full = False
@@ -118,6 +123,7 @@ class Connections:
             self.sockets.disconnect(identity)
             self.remove(self.by_identity[identity])
 
+        # The budget may disconnect a client, but never a process of this node, whose address is "".
         holder = self._budget.open(address, disconnect if address else None)
         connection = self.by_identity[identity] = self._new(identity, address, holder)
         self._opened += 1

@@ -48,7 +48,8 @@ def slices(frame: bytes) -> list[bytes]:
             before = session
         # A record begins with the length of its payload, as a little-endian u32.
         length = frame[at] | frame[at + 1] << 8 | frame[at + 2] << 16 | frame[at + 3] << 24
-        if frame[at + _KIND_AT] == _SESSION:  # a longer name is as invalid as its beginning
+        if frame[at + _KIND_AT] == _SESSION:
+            # Cut a name that is too long to one byte over the limit: the copies stay small, and are still invalid.
             name = frame[at + _HEADER_BYTES : at + _HEADER_BYTES + min(length, NAME_BYTES + 1)]
             session = len(name).to_bytes(4, "little") + frame[at + 4 : at + _HEADER_BYTES] + name if name else b""
         at = at + _HEADER_BYTES + length
@@ -82,7 +83,7 @@ class Intake:
         """
 
     def add(self, connection: Connection, share: Share, frames: list[bytes], handle: Callable[[bytes], None]) -> None:
-        """Queue `frames`, and let a job below `share` call `handle` for each, in order.
+        """Queue `frames`, and let a job call `handle` for each, in order. Its time counts for the scheduler's `share`.
 
         Reading from the connection pauses while more than SMALL_BYTES are queued.
         """

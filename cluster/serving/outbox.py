@@ -6,11 +6,14 @@
 
 A record is never dropped while its connection lives, and records stay in order. Jobs produce nothing for a full
 connection, and are woken when it has space again. The socket wakes the process then, but does not name the connection.
-So each turn retries some of those that were read recently, and each tick retries all.
+So each turn retries some of the connections whose clients have read recently, and each tick retries all.
 
 The *backlog* of a connection is what waits here and in its queue. It is charged to the connection as unread
 (cluster/serving/budget.py). Errors and other short responses cannot wait. A client that keeps causing them and does not
-read is disconnected when they take a quarter of the budget. Pure.
+read is disconnected when they take a quarter of the budget.
+
+A connection has an `address` if it is a native client's. That of a process of this node, such as a gateway, has none.
+A *job* is a task that cluster/scheduler.py runs in steps. Pure.
 """
 
 from __future__ import annotations
@@ -245,6 +248,8 @@ class Outbox:
             connection = self._overdue.pop()
             self._send(connection)
             self._settle(connection)
+            # A native client that has stopped reading is no longer retried first. A gateway, which has no address,
+            # stays in `_recent`.
             if self._ticks - connection.read_at > RECENT_TICKS and connection.address:
                 self._recent.pop(connection, None)
         return bool(self._overdue)

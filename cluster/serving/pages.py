@@ -11,8 +11,9 @@ requires a quorum, and requires this node to be applying committed entries. etcd
 has the member's name and URLs, and installers rely on that. So the check of a linearizable read also requires that
 the node is ready.
 
-/livez and /health?serializable=true are liveness probes. A member that is catching up, or waits for its admission,
-passes them without a read, which could wait for its store, because a restart would only make it begin again.
+/livez and /health?serializable=true are liveness probes. A member that is catching up, or waits for its peers to admit
+it to the cluster, passes them without a read. The read could wait for the store and fail the probe, and a restart would
+only make the member begin again.
 """
 
 from __future__ import annotations
@@ -194,7 +195,7 @@ def _run_check(check: str, results: HealthChecks) -> Steps[str]:
     if check == "linearizable_read" and not (yield LeaderQuery()):
         return "etcdserver: no leader"  # the read would block until its timeout
     if results.is_waiting() and (reason := (yield from _check_readiness(results))):
-        return reason  # this read would block too
+        return reason  # the member is not admitted yet or lacks its data, so the read would block
     failure = yield ReadQuery(check == "serializable_read")
     return failure or ("" if check == "serializable_read" else (yield from _check_readiness(results)))
 

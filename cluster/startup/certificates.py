@@ -69,6 +69,7 @@ def main(argv: Sequence[str]) -> int:
     peers = config.peer_tls
     front = Edge([])
     try:
+        # `make_years`, the validity of a self-signed certificate, is 0 unless the node makes its own.
         if (tls and tls.make_years) or peers.make_years:
             from cluster.startup import self_signed  # the gateway imports this module, and must not load `cryptography`
 

@@ -1,7 +1,7 @@
 """Keeps a lost member from starting after a survivor has continued without it (--force-new-cluster).
 
 A majority of such members would elect a leader, and even one would serve old data. So before any port serves, a member
-asks the peers of its last quorum (cluster/runtime/last_quorum.py) for their membership:
+asks for the membership of its *last quorum*: its peers when it last had a leader (cluster/runtime/last_quorum.py).
 
     none has removed it by force                                        ──▶ it starts
     it, or a peer of its cluster, has had a leader since the removal    ──▶ it starts: the cluster was not lost
@@ -9,7 +9,8 @@ asks the peers of its last quorum (cluster/runtime/last_quorum.py) for their mem
     otherwise                                                           ──▶ it exits
 
 cluster/replica/identity/second_cluster.py explains the rule. Only ages are compared, each measured by one clock. A
-refusal changes no file, so a crash is harmless, and the member starts again once a false survivor is stopped.
+refusal changes no file, so a crash is harmless. If --force-new-cluster was a mistake, the member starts again once that
+survivor is stopped.
 """
 
 from __future__ import annotations

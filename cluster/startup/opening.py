@@ -2,6 +2,9 @@
 
     replace a provisional member ──▶ import etcd's data, or restore --initial-backup ──▶ lock and open the directory
 
+A member is *provisional* until its peers have admitted it and its cluster has begun. Until then, a change of its
+settings can replace it (cluster/datadir/provisional.py).
+
 The import and the restore lock the directory themselves, so each step observes it again under its own lock.
 """
 

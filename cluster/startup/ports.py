@@ -4,8 +4,8 @@ etcd has two ports, and kvorum four more. A port is
 
     fixed      if a setting names its number. The node does not start without it
     chosen     if a setting names port 0. The kernel chooses a number, which stays while the node runs
-    movable    if it is one of the four, and no setting names it. It has its default number if that is free, and else
-               one that the kernel chooses
+    movable    if it is one of the four, and no setting names it. It has its default number if that is free.
+               Otherwise the kernel chooses one
 
 A fixed port of one node takes precedence over a movable port of another, in whatever order they start. The processes of
 a node bind their ports late, and again after a crash, so a free port proves nothing. Instead, supervisors hold
@@ -212,8 +212,8 @@ def _with_port(url: str, port: int) -> str:
 def _renumber(config: NodeConfig, setting: str, url: str, port: int) -> NodeConfig:
     """`config` with another port for the listener `url`, and for the advertised URLs that had its number.
 
-    If several listeners have port 0, an advertised URL gets the port of the listener with the same host, or else of the
-    first listener. Advertised peer URLs stay: the member's id depends on them.
+    If several listeners have port 0, an advertised URL gets the port of the listener with the same host. If none has
+    that host, it gets the port of the first. Advertised peer URLs stay: the member's id depends on them.
     """
     listen, advertise = _FIELDS[setting]
     host, old = listeners.host_and_port(url)

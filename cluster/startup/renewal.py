@@ -1,5 +1,8 @@
-"""Runs self_signed.py each hour while the node runs. That is a separate process, so that the supervisor neither waits
-for the disk nor keeps a cryptographic library in its memory."""
+"""Checks each hour whether the certificates of --auto-tls and --peer-auto-tls need renewal, by running self_signed.py.
+
+That is a separate process, so that the supervisor neither waits for the disk nor keeps a cryptographic library in its
+memory.
+"""
 
 from __future__ import annotations
 

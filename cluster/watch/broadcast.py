@@ -14,7 +14,8 @@ An empty publication covers revisions without an event of the group. It is sent 
 time, so that clients also notice a gap at the end, or a publisher that is gone. Events that exceed
 PUBLICATION_BYTES_MAX together are not published. The subscribers see a gap instead, and fetch the events from streams.
 Such a gap is this process's doing, so it is remembered for GAP_TICKS, and a subscriber who comes to repair it counts as
-current: a compaction does not cancel its watch.
+current: a compaction does not cancel its watch. A *range tombstone*, which deletes many keys as one change, also
+leaves such a gap.
 
 Access: a client can subscribe to a group only if it knows the topic, 16 random bytes that are sent only in the response
 to a WatchCreateRequest, to a client that is authorized to read the whole range. A subscription to anything else
@@ -159,7 +160,7 @@ class Group:
 
 
 class Groups:
-    """All groups of this watch process. `now` counts ticks.
+    """All groups of this watch process. `now` counts ticks, and `head` is the newest revision that the process has.
 
     Args:
       new_topic: returns 16 bytes that can't be guessed.

@@ -6,6 +6,8 @@
 
 `head` is the newest revision, and the ring holds the latest changes in memory. A pass has a *scan*, the set of its
 watchers, in *bundles* by client and WatchSpec (cluster/watch/streams.py). It reads the changes in batches, *slices*.
+A watcher's `next` is the first revision that it lacks. `ring.added` is the total size of all changes that this process
+has received, so the difference between two of its values is how much was written in between.
 
 A pass reads each change once, and an index finds the watchers of it. So it costs the changes plus the matches, however
 many watchers it has. It waits for no client: a watcher that cannot keep up leaves, and joins again later.
@@ -13,12 +15,14 @@ many watchers it has. It waits for no client: a watcher that cannot keep up leav
 A pass works like an elevator that only goes up. A watcher whose revision it has already passed waits for the next pass,
 together with all others that were late. So late watchers neither delay the early ones nor wait for more than one pass.
 There is a *lane* of passes for each order of magnitude of the distance from `head`, so a watcher that is slightly
-behind does not wait for a long pass. The passes are jobs of one account of the scheduler, and take turns at apply.
+behind does not wait for a long pass. All passes together get one share of the scheduler's time, and only one at a time
+requests history from apply.
 
 A watcher must be faster than the writes, however long it waits for apply, for a pass or for its client. So a slice
-grows by a multiple of what was written since the last one: that of the pass, or that of the watcher with which the pass
-begins or continues. Reading it takes apply's time, which slows the writers down. Watchers that have left a pass come
-back in lanes of their own: they tend to leave again, and would get only one slice for each long pass of new watchers.
+grows by a multiple of what was written since the pass's last slice. If the pass skips ahead to a watcher that has been
+in a pass before, the writes since it joined that earlier pass count instead. Reading a slice takes apply's time, which
+slows the writers down. Watchers that have left a pass come back in lanes of their own: they tend to leave again, and
+would get only one slice for each long pass of new watchers.
 
 A pass with few watchers asks apply only for the changes that they watch (storage/mvcc/selected_history.py). A watcher
 of other changes that arrives while such a slice is being fetched is late for that slice.
@@ -158,6 +162,7 @@ class CatchUp:
     def oldest_needed(self) -> int:
         """The oldest revision that must still be sent to a watcher whose client keeps up. Compaction must not delete it
         yet."""
+        # Only the passes that `adopt` has begun have a scan with `is_synced`.
         adopted = [running.scan.position + 1 for running in self._passes if running.scan.is_synced]
         return min([self._delivery.oldest_needed(), *adopted])
 

@@ -4,7 +4,9 @@
                         └─ each stream: unsent responses, stalled watchers, requests; at its end, removing its watchers
 
 A *parcel* is a batch of changes for all watchers of the same keys. A *bundle* is one client's watchers of those keys.
-A *task* does one thing, such as sending a parcel, for each of some watchers of a client.
+A *task* does one thing, such as sending a parcel, for each of some watchers of a client. A *scan* matches changes with
+bundles, in revision order. A client's `holder` is its account in the memory *budget*. Its `number` identifies its
+connection at a gateway, and is 0 for a native client.
 
 A step handles about STEP_WORK watchers or requests. A job that cannot send waits until it can, and costs nothing
 meanwhile. A client's tasks wait only briefly, and only if all of them would: for a full connection, or for the client's
@@ -174,7 +176,7 @@ class WatchClients:
         return client
 
     def _release(self, client: Client) -> None:
-        """Count one stream less for the client. After its last one, forget the client and close its accounts."""
+        """Count one stream less for the client. After its last one, forget it in the scheduler and the budget too."""
         client.streams -= 1
         if not client.streams:
             del client.connection.clients[client.number, client.account]
@@ -304,7 +306,7 @@ class WatchClients:
             self.quiet[watcher] = self.ticks
 
     def count(self, spec: WatchSpec) -> int:
-        """The number of watchers with this spec."""
+        """The number of watchers whose WatchSpec equals `spec`."""
         return self._count_by_spec.get(spec, 0)
 
     def remove(self, watcher: Watcher) -> None:

@@ -7,7 +7,8 @@
 
 `head` is the newest revision that has arrived from apply. A *scan* goes through the changes in order, for a set of
 watchers. A *bundle* is one client's watchers of one WatchSpec in a scan. A *parcel* is a batch of changes for one
-WatchSpec, and a *task* in a client's queue sends it to each watcher of a bundle.
+WatchSpec, and a *task* in a client's queue sends it to each watcher of a bundle. A WatchSpec is a watch's range and
+options. A *synced* watcher is in the scan that gets the new changes. The *ring* keeps the newest changes in memory.
 
 A scan finds the bundles of a change in an index of ranges (cluster/watch/streams.py), so the cost of a change is
 proportional to its matches. All bundles of the same WatchSpec share one parcel, which is encoded once.
@@ -180,6 +181,7 @@ class Delivery:
 
         It must if the watcher is synced, or has waited less than PATIENCE_TICKS for its client since it last was.
         """
+        # `current` has a deadline for each watcher that was synced and has fallen behind.
         until = self.clients.current.get(watcher, 0)
         return watcher.state is WatcherState.SYNCED or self.clients.waited(watcher.stream) < until
 
@@ -187,7 +189,7 @@ class Delivery:
         """The oldest revision that a compaction must not delete yet, because it remains to be sent.
 
         Only watchers that satisfy `_is_patient` count, and subscribers who may be about to fetch what a broadcast has
-        omitted. Other watchers are removed from `clients.current`.
+        omitted. The other watchers are removed from `clients.current`, which protects their revisions.
         """
         clients = self.clients
         needed = [self.head + 1, *self.groups.gaps()]

@@ -6,8 +6,10 @@
     a request cannot be accepted   ──▶ its stream ends with the reason
     this process stops             ──▶ all streams end with "server stopped"
 
-cluster/serving/availability.py decides the first two. They keep a stream for at least one election timeout. So if no
-member has a leader, clients still get the history, and change members at a bounded rate.
+A member is *out of touch* if it may be missing commits. It *has left* if it sends its clients to the other members,
+because it cannot apply entries promptly. cluster/serving/availability.py decides both. In these two cases a stream
+stays open for at least one election timeout. So if no member has a leader, clients still get the history, and change
+members at a bounded rate.
 
 A client resumes after the last revision that it has received. For a watch of quiet keys that revision is old, and may
 be compacted. So before a stream ends, its watchers get a *final notification* of their progress:
@@ -139,7 +141,7 @@ class Dismissal:
     def _queue_bookmarks(self, client: Client) -> None:
         """Queue a task that renews the bookmarks of a gateway's client, unless one is queued and has not begun."""
         is_queued = client.bookmarking is not None and client.bookmarking.rest is None
-        if client.number and client.watchers and not is_queued:
+        if client.number and client.watchers and not is_queued:  # `number` is 0 for a native client
             client.bookmarking = Task(client.watchers, self._bookmark)
             self._clients.add_task(client, client.bookmarking)
 
@@ -147,6 +149,7 @@ class Dismissal:
         """Give the gateway the watcher's bookmark, if it needs one. Returns False if its task must try again later."""
         stream = watcher.stream
         revision = self._delivery.sent_up_to(watcher)
+        # Only the streams that a gateway relays have `accepts_shared`.
         if not stream.accepts_shared or stream.unsent or not self._rescues(watcher, revision):
             return True
         return self._clients.send_bookmark(watcher, self._notification(watcher, revision))

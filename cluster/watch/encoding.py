@@ -53,7 +53,8 @@ def encode_responses(
 ) -> Iterator[tuple[list[Response], int]]:
     """Encode the changes as responses of about `bytes_max`, split between revisions.
 
-    Yields pairs of the responses that must be sent together, and the last revision that they cover.
+    Yields pairs of the responses that must be sent together, and the last revision that they cover. For the last pair
+    that is `covered`, the revision up to which `changes` is complete.
     """
     events: list[bytes] = []
     size = 0
@@ -98,7 +99,8 @@ def encode_response(header: bytes, watch_id: int, events: Sequence[bytes], extra
 
 
 def count_events(response: Response) -> int:
-    """The number of events in a response, counted as its parts after the first three.
+    """The number of events in a response. A Response is a list of encoded parts: the header, the watch ID, any other
+    fields, and then the events.
 
     The count is too low where several events were joined into one part.
     """

@@ -8,7 +8,11 @@
 Rules are numbered like changes and come in the same order. So after a revocation, a watcher gets nothing that was
 written afterwards. A new watch needs a valid token. It then lasts as long as its owner has the permission
 (cluster/ipc/owners.py), also on a broadcast and across the streams of a native connection
-(cluster/watch/resumptions.py). A change of the rules can end tokens, so it invalidates all cached lookups. Pure.
+(cluster/watch/resumptions.py). A change of the rules can end tokens, so it invalidates all cached lookups.
+
+A watch's *owner* is the user who created it. A *broadcast* publishes the events of many equal watches once, under a
+ZeroMQ *topic* to which their clients subscribe. A client stores each of its tokens in a numbered *slot* of its
+connection, and a stream names the slot that it uses. Pure.
 """
 
 from __future__ import annotations
@@ -184,9 +188,10 @@ class Guard:
             self._resumptions.add(identity, spec, Resumption(owner, login.token, first))
 
     def resuming_login(self, identity: bytes, login: Login, spec: WatchSpec, start_revision: int) -> Login:
-        """The credentials for a request with an invalid token: those of the watch that it resumes, or else `login`.
+        """The credentials for a request with an invalid token: those of the watch that it resumes.
 
-        The token must be the watch's own, or one that has been valid for its owner.
+        The token must be the watch's own, or one that has been valid for its owner. If it is neither, or if the request
+        resumes no remembered watch, the result is `login` itself.
         """
         entry = self._resumptions.get(identity, spec)
         if entry is None or start_revision < entry.first:

@@ -9,8 +9,9 @@ keys are not affected. A watcher of its keys stops before its revision, and gets
 The watcher then catches up as usual. One revision is fetched at a time, for all watchers that wait for it.
 A revision with very large values is fetched in the same way (storage.mvcc.history.events).
 
-The events are held in memory, once for each WatchSpec, and at most SIZES.revision_events of them. Beyond that the
-largest WatchSpec is dropped. Its watchers wait for another fetch, or are cancelled if it exceeds the limit alone. Pure.
+The events are held in memory, once for each WatchSpec (a watch's range and options), up to SIZES.revision_events bytes.
+Beyond that, the events of the WatchSpec with the most bytes are dropped. Its watchers wait for another fetch, or are
+cancelled if their events alone exceed the limit. Pure.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The watch process's I/O with clients, subscribers and apply, over ZeroMQ (cluster/ipc/transport.py)."""
+"""The watch process's I/O with clients, subscribers and apply, over ZeroMQ (cluster/ipc/transport.py).
+
+A *subscriber* is a client that gets its events by broadcast, under a secret *topic* (cluster/watch/broadcast.py). A
+topic is *exposed* if an unauthorized subscriber may receive it.
+"""
 
 from __future__ import annotations
 
@@ -101,7 +105,7 @@ class WatchLink:
             self._adopt()
         if self._subscriber_keys and (failed or self._sockets.woken_by(self._subscriber_keys.fd)):
             self._subscriber_keys.tick(failed)
-        # Apply sends Progress at each of its ticks. This process ticks with it, or else by its own clock.
+        # Apply sends Progress at each of its ticks. This process ticks with it, and without one by its own clock.
         if self._ticker.follow() if apply_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for watches", self._refusals)
             self._adopter.tick()

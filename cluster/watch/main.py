@@ -62,6 +62,8 @@ def main(argv: Sequence[str]) -> int:
     pacer = Pacer()
     cpu_wait = CpuWait()  # the link has started ZeroMQ's threads, which count too
     heap = Heap()
+    # A *delivery* passes the new changes to their watchers. After one, the loop may pause, so that the next one covers
+    # more changes.
     delivered = 0
     began_at = 0.0  # when this delivery began
     ended_at = 0.0  # when the last delivery and its pause ended

@@ -3,8 +3,9 @@
     frame ──▶ cluster/serving/intake.py ──▶ tokens, clients of a gateway, open, close, pause and resume take effect
                                             a WatchRequest joins its stream's queue (cluster/watch/requests.py)
 
-A request that finds no room in the memory budget closes its stream with "too many requests". A gateway's input waits
-for none of its clients. It pauses the streams whose readers are slow.
+A request that finds no room in the memory budget closes its stream with "too many requests". A *gateway* is a process
+of this node that serves etcd's clients, and sends all their streams over one connection. That connection never waits
+for a slow client: the gateway pauses that client's streams instead.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ class Receiver:
         self._intake = Intake(clients.connections.sockets, clients.scheduler)
 
     def on_frame(self, identity: bytes, frame: bytes, revision: int) -> None:
-        """Queue a client's frame for its connection's job.
+        """Queue a client's frame, a batch of records, to be handled in order with its connection's other frames.
 
         `revision` is the newest one that was visible to clients when the frame had arrived.
         """
@@ -119,7 +120,8 @@ class Receiver:
             raise errors.Malformed("kvorum: the payload of a stream-open is not a WatchStreamOptions") from error
         login = self._guard.login(connection.identity, token_slot)
         stream = self._clients.open(connection, id, login, accepts_shared=accepts_shared)
-        # Dismissal ends the streams in these two tables if the member cannot serve. A gateway ends its clients'.
+        # If the member cannot serve, `Dismissal` ends the streams in these two tables. The streams of a gateway's
+        # clients are in neither, because the gateway ends them itself.
         if options.require_leader:
             self._clients.requiring_leader[stream] = self._clients.ticks
         elif not accepts_shared:

@@ -2,10 +2,14 @@
 
 A request, and those behind it on its stream, wait while
 
-  - there is no session with apply, or the session lacks the previous states that a watcher has asked for,
+  - there is no session with apply, or apply does not yet send the previous values (prev_kv) that a watcher needs,
   - auth is on, and the rules or the user of the stream's token are not known yet, or
   - this process lacks changes that were visible to clients when the request arrived (cluster/ipc/visible_revision.py).
     A watch that starts "now" therefore starts after every revision that its client has seen.
+
+A *WatchSpec* is a watcher's key range, filters and prev_kv. A *broadcast* publishes the events of one WatchSpec once,
+under a *topic*, for all native clients that subscribe to it. A subscriber that sees a gap in a broadcast fetches the
+missing events with an ordinary watch. A connection has an `address` only if it is a native client's, not a gateway's.
 """
 
 from __future__ import annotations
@@ -94,6 +98,7 @@ class RequestHandler:
                 self._queue_recheck(client)
 
     def _queue_recheck(self, client: Client) -> None:
+        # A task's `rest` is None until the task begins.
         if client.watchers and (client.recheck is None or client.recheck.rest is not None):
             client.recheck = Task(client.watchers, self._recheck)
             self._clients.add_task(client, client.recheck)
@@ -211,7 +216,9 @@ class RequestHandler:
         head = self._delivery.head
         watcher = Watcher(stream, id, request, request.start_revision or head + 1)
         watcher.owner = owner
-        if owner is not None and stream.connection.address:  # not for a gateway, whose connection many clients share
+        # Let this connection resume the watch even after its token has ended. Not for a gateway, whose connection many
+        # clients share.
+        if owner is not None and stream.connection.address:
             self._guard.allow_resuming(stream.connection.identity, login, watcher.spec, watcher.next)
         self._clients.add(watcher)
         created = pb.WatchResponse(header=self._delivery.header(), watch_id=id, created=True)

@@ -1,9 +1,10 @@
 """Remembers the watches of native connections, so that they can resume after their token has become invalid.
 
-A native client closes the stream of a running watch while it relies on a broadcast, or while its reader is behind, and
-later creates the watch again. After a change of the password it could not get a token for that. So a connection may
-resume a watch with the same WatchSpec, from no earlier revision. That reveals nothing that an open stream would not
-have delivered. An entry ends with its connection, and for good when its owner loses the permission.
+A native client closes the stream of a running watch while its reader is behind, or while it relies on a broadcast (one
+publication of the events for all clients). Later it creates the watch again. After a change of the password it could
+not get a token for that. So a connection may resume a watch with the same WatchSpec (its range and options), from no
+earlier revision. That reveals nothing that an open stream would not have delivered. An entry ends with its connection,
+and for good when its owner loses the permission.
 
 A closed stream does not tell whether its watch is over. So when BYTES_MAX is exceeded, each connection keeps its newest
 entries, up to an equal share of half that size. A watch without an entry needs a valid token to resume. Pure.

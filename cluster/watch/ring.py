@@ -43,7 +43,7 @@ class Ring:
         self.floor = floor
 
     def add(self, block: Sequence[ParsedChange], revision: int, tombstones: Sequence[RangeTombstone] = ()) -> None:
-        """Add all changes and range tombstones after the last block up to `revision`."""
+        """Add all changes and range tombstones (mass deletions) after the last block up to `revision`."""
         # Tombstones whose blocks were dropped are removed only here, when new ones arrive.
         if tombstones:
             self._tombstones = [*[kept for kept in self._tombstones if kept.main > self.floor], *tombstones]

@@ -1,7 +1,10 @@
 """Puts the responses of streams into the outbox (cluster/serving/outbox.py).
 
-A gateway gets the same response for many watchers as one *shared* record. Those clients of a full gateway that have
-little to send may add one more frame together, so they do not wait for a round of the others' large responses. Pure.
+A gateway gets the same response for many watchers as one *shared* record. A *parcel* is the events that such watchers
+have in common.
+
+All clients of a gateway share its connection. While that connection's outbox is full, clients with little unsent data
+may together add one more frame, so they do not wait for a round of the others' large responses. Pure.
 """
 
 from __future__ import annotations
@@ -45,7 +48,7 @@ class _SharedRecord(OpenRecord):
         self._key = key
         self._open_records = open_records
         self.watchers: list[Watcher] = []
-        self.withdrawals: list[bytes] = []  # of bookmarks; as records of their own, they would end the sharing
+        self.withdrawals: list[bytes] = []  # see Sender.put_bookmark; sent separately, they would end the sharing
 
     def encode(self) -> bytes:
         self._open_records.pop(self._key, None)
@@ -73,7 +76,8 @@ class Sender:
         connection = client.connection
         if not connection.full:
             return self._budget.keeps_up(connection.holder)
-        # The connection is full. A gateway's client with little unsent data may still add to one extra frame.
+        # The connection is full. A gateway's client (`number` > 0) with little unsent data may still add to one extra
+        # frame. `overdraft` counts the bytes that have been added in this way.
         is_light = client.number > 0 and client.holder.held + size <= outbox.BUFFERED_BYTES
         return is_light and not connection.gone and connection.overdraft < outbox.FRAME_BYTES
 

@@ -9,6 +9,9 @@ then restarted, and watchers get the missing changes from history.
 
 Apply looks up the previous state of changed keys only after a watcher has asked for prev_kv. Turning that on requires a
 new session.
+
+The *ring* keeps the newest changes in memory. A *large revision* deletes very many keys, and its events are fetched
+separately, in parts.
 """
 
 from __future__ import annotations
@@ -44,7 +47,8 @@ More frequent acknowledgements would only wake apply: its flow-control window is
 PARTS_AHEAD = 2
 """The number of requests in flight for parts of a revision that is too large for one message.
 
-With concurrent writes, the number grows by the same factor as `slice_bytes`, so that the fetch outpaces them.
+With concurrent writes, the number grows by the same factor as the size of a slice of history (`slice_bytes`), so that
+the fetch outpaces them.
 """
 
 
@@ -77,7 +81,7 @@ class ApplySession:
         self._history_requested = False
         self._revision_id = 0
         self._parts_requested = 0
-        self._written = 0  # Ring.added when parts were last requested
+        self._written = 0  # the total bytes of changes that had arrived (Ring.added) when parts were last requested
 
     # ---- opening and closing
 

@@ -8,7 +8,12 @@
 
 Matching costs the same for a bundle of any size: it queues one task. The work for each watcher is done when the
 scheduler runs the client's tasks, strictly in order. So the following holds for every watcher in a bundle: each change
-in its range, from its `next` up to the position of the scan, is in one of the bundle's queued tasks. Pure.
+in its range, from its `next` up to the position of the scan, is in one of the bundle's queued tasks.
+
+A *WatchSpec* is what a watcher asks for: a key range, filters and prev_kv. `head` is the newest revision that this
+process has received from apply. A *job* is a unit of work that the scheduler runs in steps, and a `Share` is its place
+in the scheduler's division of time. A *bookmark* is a progress notification that a gateway keeps for a watcher, to send
+if it must end the stream itself. Pure.
 """
 
 from __future__ import annotations
@@ -54,7 +59,8 @@ class WatcherState(Enum):
     STALLED = auto()
     """The watcher's stream did not accept a response. The watcher is in no scan until the stream can take one."""
     AWAITING_REVISION = auto()
-    """The watcher waits for its next revision, which is a large one (cluster/watch/large_revisions.py)."""
+    """The watcher waits for its next revision, which is so large that it is fetched separately
+    (cluster/watch/large_revisions.py)."""
     CLOSED = auto()
     """The watcher was cancelled, or its stream has ended. This state is final."""
 
@@ -110,7 +116,9 @@ class Watcher:
         self.owner: Owner | None = None
         self.state = WatcherState.NEW
         self.bundle: Bundle | None = None
-        self.written = NEVER  # Ring.added when it last joined a pass (cluster/watch/catch_up.py)
+        # The total bytes of changes that this process had received when the watcher last began to catch up
+        # (cluster/watch/catch_up.py).
+        self.written = NEVER
 
 
 class Bundle:
@@ -221,13 +229,13 @@ class Task:
         self.rest: list[Watcher] | None = None  # in reverse order; None until the task begins
         self.size = 0  # the bytes of its changes
         self.held = 0  # the part of `size` that its client is charged for
-        self.first = 0  # the revision from which SYNCED watchers depend on it, or 0
+        self.first = 0  # the first revision that it covers, if its watchers are SYNCED; otherwise 0
         self.parcel: Parcel | None = None  # what `action` sends
         self.queued_at = 0.0
 
 
 class Client:
-    """One user on the connection of a native client or of a gateway's client. `job` runs its `tasks`.
+    """One user of one client connection. That connection is either native, or ends at a gateway. `job` runs `tasks`.
 
     `number` identifies the connection at its gateway, and is 0 for a native client.
     """

@@ -14,6 +14,9 @@
     Guard              authorization                                          cluster/watch/guard.py
     Dismissal          ends streams so that their watches can resume          cluster/watch/dismissal.py
 
+A *turn* is one pass of this process's loop. A watcher is *synced* if it gets new changes as they arrive, and *behind*
+if it first needs older ones. The *ring* keeps the newest changes in memory.
+
 The guarantees are etcd's. They depend on `next`, the first revision that a watcher has not been sent. `next` advances
 only after a message that covers all revisions up to some r has been put into the outbox of the watcher's connection; it
 then becomes r + 1.
@@ -101,9 +104,9 @@ if TYPE_CHECKING:
 
 STEP_NOTIFICATIONS: Final = 64
 BUNDLES_PER_TURN = 200
-"""The number of matches in the last delivery (Delivery.fan_out) for each turn that new changes are held back.
+"""The fan-out of the last delivery for which new changes may be held back by one more turn (`Watchd._turns_to_hold`).
 
-See `Watchd._turns_to_hold`.
+The fan-out is about the number of *bundles* that the delivery matched. A bundle is one client's identical watchers.
 """
 HELD_TURNS_MAX = 8
 DETACH_TICKS = 50
@@ -145,7 +148,8 @@ class Watchd:
 
     Args:
       key_user: returns the user to whom a client's CURVE key is mapped, or "".
-      broadcast, share_from: see RequestHandler.
+      broadcast: the advertised address of the broadcast port; "" if there is none.
+      share_from: the number of identical watchers from which they are offered a broadcast.
       work_clock: the clock by which the Scheduler measures the work of jobs, in seconds.
     """
 
@@ -290,7 +294,7 @@ class Watchd:
 
     @property
     def unused(self) -> bool:
-        """Whether there are no watchers, and no session or group is left from earlier ones."""
+        """Whether there are no watchers, and no session with apply or broadcast group is left from earlier ones."""
         # The last tick found streams or subscribers, or there has been no tick yet.
         if not self._idle_ticks:
             return False
@@ -323,7 +327,7 @@ class Watchd:
                 session.on_attached(item)
                 self._guard.begin(guarded=bool(item.guarded))
                 if not item.guarded:
-                    self._clients.unblock_all()  # no rules will come
+                    self._clients.unblock_all()  # auth is off, so no permission rules will come
                 requests.retry_waiting()
                 self.scheduler.turn()  # so that the first watches begin before the changes that follow this message
             case Rules():

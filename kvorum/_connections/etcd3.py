@@ -99,6 +99,7 @@ def _endpoint(text: str, rule: ProtocolRule) -> str:
 
     Unlike etcdctl, this raises ValueError for an endpoint that would leave the user's certificates or keys unused.
     """
+    # A Chosen endpoint already records its protocols.
     if isinstance(text, Chosen) and not (rule.has_tls or rule.has_curve):
         return text
     text = text.strip()

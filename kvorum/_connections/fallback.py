@@ -10,7 +10,11 @@ connection turns to gRPC if
 - it is a client port, and the native port that it names must not be used, or
 - the native port that it names is closed, silent, refuses this client, or belongs to another node.
 
-An endpoint that is down, or is itself a native port, stays undecided. No request is sent before the choice.
+An endpoint is *undecided* until one of the protocols has worked. One that is down, or is itself a native port, does not
+turn to gRPC. No request is sent before the choice.
+
+`connection.found` is the address that is dialed in place of the endpoint, if any: the native port that a lookup has
+named, or the endpoint's gRPC URL.
 
 A client URL that is meant for one member is dialed again until its balancer leads there.
 """

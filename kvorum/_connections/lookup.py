@@ -163,6 +163,7 @@ def _contradicts_lookup(connection: Connection, hello: bytes) -> bool:
 
     `hello` is the batch with that response. False if there was no lookup, or if Hello has failed.
     """
+    # `expected` is the identity that the lookup has found. Field 3 of a record's header is its status, 0 for success.
     if connection.expected is None or connection.expected.instance_id is None or HEADER.unpack_from(hello)[3]:
         return False
     try:
@@ -291,8 +292,8 @@ class CallTransport(Transport[Connection]):
     def _ended(self, connection: Connection, now: float, reason: str, *, foreign: bool) -> None:
         """Handle the end of a socket: go on with the dial if there is another step, or else tell the channel.
 
-        The next step is a dial that was recorded in `_redials`, a second lookup after Hello has contradicted the first,
-        or a first lookup at a tcp:// endpoint that does not speak ZeroMQ (`foreign`).
+        If `_redials` has an address, as after a referral, that is dialed next. If Hello has contradicted the lookup,
+        the lookup is repeated. If a tcp:// endpoint does not speak ZeroMQ (`foreign`), a first lookup begins.
         """
         if connection in self._redials:
             self._close_socket(self._sockets.pop(connection))

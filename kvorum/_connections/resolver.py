@@ -94,6 +94,8 @@ class Rotation:
 
     A channel dials again only after it has left a connection, so each dial starts at another address. There is no lock:
     an abandoned dial in another thread can at worst change the order.
+
+    With `spread`, the addresses that were never dialed are shuffled, so that clients spread over them.
     """
 
     def __init__(self, spread: bool = False, preferred: str = "") -> None:

@@ -368,10 +368,11 @@ class Client(BrowseMethods):
 
     @asynccontextmanager
     async def _snapshot_client(self) -> AsyncIterator[Client]:
-        """Yield the client for a snapshot's download: a second one at the same node if possible, or else this one.
+        """Yield the client for a snapshot's download: a second one at the same node, or this one if it uses gRPC or the
+        second cannot reach that node.
 
         Only a second client requests several chunks at a time, because they would delay this client's other calls. If
-        the node fails the second client, this client leaves that node too.
+        the second client finds that the node has failed, this client leaves that node too.
         """
         node = identity_of(await self.hello())
         if isinstance(self._channel.address, ClientUrl):  # gRPC does not read ahead
@@ -449,8 +450,7 @@ class Client(BrowseMethods):
                 for chunk in ahead.received(response, since, loop.time()):
                     yield chunk
         finally:
-            # Nobody waits for the remaining calls. They were submitted without a deadline, and get
-            # one so that they end.
+            # Nobody waits for the remaining calls. They were submitted without a deadline, so give them one.
             for call, _ in calls:
                 call.deadline = loop.time() + self.timeout
                 self._calls.pop(call, None)
@@ -529,6 +529,7 @@ class Client(BrowseMethods):
         await self.close()
 
     def _restart(self) -> None:
+        """Reset the channel after an exception, such as KeyboardInterrupt, has left it in an unknown state."""
         self._channel.restart(self._calls, self._driver.loop().time())
 
     def _run_callbacks(self) -> None:

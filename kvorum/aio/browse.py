@@ -58,7 +58,8 @@ class BrowseMethods(ABC):
         return totals.finish()
 
     async def _pages(self, plan: Plan[T]) -> AsyncGenerator[T, None]:
-        """Send the plan's requests, and yield its pages."""
+        """Run `plan`, a generator that yields both requests and pages of results. Each request is sent, and its
+        response or error goes back into `plan`. Each page is yielded."""
         try:
             step = next(plan)
             while True:

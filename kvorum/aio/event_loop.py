@@ -28,7 +28,7 @@ class ChannelDriver(Generic[C]):
       deliver: called after each pump, to hand over what the channel has received.
       restart: called if an exception such as KeyboardInterrupt has interrupted a pump. It must reset the channel to
         a consistent state without connections.
-      keys: the client's keys.
+      keys: the client's keys for CURVE, ZeroMQ's encryption.
       transport: the class of the transport.
     """
 

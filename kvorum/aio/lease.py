@@ -102,7 +102,8 @@ class LeaseKeeper(BaseKeeper):
                 request = calls.send(await self.call(request))
         except StopIteration as granted:
             held: HeldLease = granted.value
-        self.renewer.orphaned = asyncio.get_running_loop().is_closed  # nobody can release a lock after that
+        # Let the renewer's thread detect that the event loop is closed: nobody can release a lock after that.
+        self.renewer.orphaned = asyncio.get_running_loop().is_closed
         self.renewer.keep(held)
         return Lease(self, held, on_lost)
 

@@ -31,7 +31,8 @@ HELLO_SECONDS = 1.0
 class Watcher:
     """Runs all watches of one client in the event loop, on a connection of their own.
 
-    `calls` is the state machine of the client's other requests, which has the endpoints and the login.
+    `calls` is the state machine of the client's other requests, which has the endpoints and the login. With `discover`,
+    the watches may also use the other members that Hello, the handshake with a node, lists.
     """
 
     def __init__(self, client: AsyncClient, calls: Channel, discover: bool, keys: Keyring) -> None:
@@ -133,7 +134,8 @@ class Watcher:
         self._channel.learn(hello, self._calls.address, others=self._discover, token=token, replaces=refused)
 
     def _deliver(self) -> None:
-        """Pass responses and errors to their watches, and start a task for Hello or a read if they need one."""
+        """Pass responses and errors to their watches. Then start `_discover_endpoints` if the watches need new
+        endpoints or a new token, and `_settle_doubts` if a member has shown one of them an older revision."""
         deliveries = self._channel.deliveries
         while deliveries:
             delivery = deliveries.popleft()
@@ -168,7 +170,7 @@ class Watcher:
         """Check the watches to which a member has shown an older revision than they had seen.
 
         A linearizable read tells whether the member only lags. If the cluster has gone back, as after a restore, the
-        watch ends. A failed read is repeated.
+        watch ends. A failed read is repeated, unless a member has refused it.
         """
         channel = self._channel
         try:

@@ -9,7 +9,9 @@
 
 A *history* is the life of one cluster between two restores. A *segment* is a stored batch of its changes, and its
 *head* records how far the segments reach, and until when nothing else changed. A *chain* is a snapshot and the segments
-that follow it without a gap.
+that follow it without a gap. A *position* is a place between two changes, and a *point* is a position with its time. A
+segment has the changes between the positions `after` and `end`. The *writer*, or *agent*, is the process that stores
+the segments.
 
 The segments of a history form one log, which all its snapshots share. A segment extends a chain if it begins at or
 before the chain's end and ends after it. Segments are offered in the order of their ends, so one pass finds the longest
@@ -127,7 +129,8 @@ class Linker:
 def between(changes: Iterable[pb.Change], start: Position, after: Position, last_revision: int) -> Iterator[pb.Change]:
     """Yield the part of `changes` that comes after the position `after`, without events beyond `last_revision`.
     `changes` begin at the position `start`."""
-    # Events carry no sub-revision, so `count` numbers them within `revision`.
+    # A position has the last complete revision, and in `sub_revision` the number of events of the next one that precede
+    # it. Events carry no sub-revision, so `count` numbers them within `revision`.
     revision = start.revision + 1
     count = start.sub_revision
     for change in changes:

@@ -125,6 +125,7 @@ def _locate(
     except DamagedPiece as damage:
         return damage
     if not isinstance(found, timeline.Beyond):
+        # An excerpt is not trusted if other recorded times contradict the result, or if the time is in the future.
         if found and catalogue.is_excerpt and (found.overruled or moment > time.time() + AGREEMENT_SECONDS):
             raise Undecided("a clock was wrong")
         return found

@@ -57,9 +57,10 @@ class _Sign(NamedTuple):
 def find(index: Index, ends: Iterable[Segment] = ()) -> list[Conflict]:
     """The conflicts between the archive's histories, oldest first.
 
-    Two histories conflict if they have the same generation, or if the older one's last sign of life follows the newer
-    one's first. The signs are snapshots, heads (the records of how far a history reaches), and `ends`, the last stored
-    batches of changes. `ends` reveal a conflict even if a head is missing or could not be replaced.
+    Two histories conflict if they have the same generation, the number that orders an archive's histories. They also
+    conflict if the older one's last sign of life follows the newer one's first. The signs are snapshots, heads (the
+    records of how far a history reaches), and `ends`, the last stored batches of changes. `ends` reveal a conflict even
+    if a head is missing or could not be replaced.
     """
     first: dict[History, _Sign] = {}
     last: dict[History, list[_Sign]] = {}

@@ -9,9 +9,10 @@ A *history* is the life of one cluster between two restores. Its *segments* are 
 
 What follows the newest snapshot is always listed: it shows the history's highest revision, and its conflicts.
 
-A clock that was set back shows a time twice. So a time also needs the intervals between snapshots that are within one
-usual interval of it, and further ones that have lasted longer by the storage's clock than by the cluster's. It needs
-all if the snapshots' times go back. A wrong time in any other interval is contradicted by the snapshots on both sides.
+A clock that was set back shows a time twice. So a time needs more than the one *interval* between two snapshots that
+contains it. It also needs those that are no further from it than the median length of an interval. That margin grows
+for an interval that has lasted longer by the storage's clock than by the cluster's. If the snapshots' times go back,
+all intervals are needed. A wrong time in any other interval is contradicted by the snapshots on both sides.
 """
 
 from __future__ import annotations

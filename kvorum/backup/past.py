@@ -92,7 +92,8 @@ class PastState:
                     # As in etcd, the entry's key is the revision and sub-revision. A deletion has one more byte.
                     main = _REVISION.unpack_from(position)[0]
                     newest = max(newest, main)
-                    if kv and (revision is None or main <= revision):  # a bumped revision has no key
+                    # An empty entry only records a revision that etcdutl's --bump-revision has raised.
+                    if kv and (revision is None or main <= revision):
                         self._change(pb.KeyValue.FromString(kv), deleted=len(position) > _REVISION.size)
                 progress(snapshot.walked, 1)
             for _, lease in snapshot.entries(b"lease"):
@@ -191,7 +192,7 @@ def from_archive(
     with _empty(start, end) as state:
 
         def consume(reading: point.Reading) -> None:
-            # After a failed attempt, this is called again with another chain.
+            # After a failed attempt, this is called again with another snapshot and the changes that follow it.
             state._clear()
             # The snapshot is the first half of the progress, and the changes are the second.
             with reading.snapshot() as snapshot:

@@ -6,7 +6,8 @@
 A *history* is the life of one cluster between two restores. It is stored as snapshot files, a *manifest* for each of
 them, *segments* (batches of changes), and a *head* that the agent rewrites every few seconds to record how far the
 segments reach. Where a store refuses to replace objects, each head is a new object, a *dated head*. `own` is always the
-history that the calling agent writes.
+history that the calling agent writes. A *chain* is a snapshot with the segments that follow it without a gap. The
+*store* is the directory or bucket that holds these objects.
 
 An agent shortens only the history that it writes. The *base* is that history's newest snapshot from before the period
 whose file has been read and found intact, and only objects before it are removed. Given a base, another history is
@@ -76,7 +77,7 @@ class Stamp(NamedTuple):
 
 class Plan(NamedTuple):
     bases: list[Snapshot]
-    """The snapshots that are old enough to be the base (see the module's docstring), oldest first."""
+    """The snapshots from before the period, oldest first. The newest intact one becomes the base."""
     ended: set[History]
     """The other histories that were not written during the period."""
 

@@ -4,7 +4,8 @@ The settings are those of AWS's tools: the AWS_* variables and the files in ~/.a
 the bucket into the path unless `addressing_style` in ~/.aws/config says otherwise.
 
 Retries are made here and not by boto3, because they are limited by time as well as by number: a failing server gets
-several attempts, and a hung one only two. A reader, which would lose its work, also waits for the end of an outage.
+several attempts, and a hung one only two. A caller that would lose its work, such as a reader of an archive, can also
+wait for the end of an outage (Patience.outage_seconds).
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
 """Finds the position of a kvorum snapshot while the file streams by, holding only one page at a time.
 
 The member writes the pages in order (storage/snapshot/bolt.py): bucket after bucket by name, each with its leaves in
-key order. The revision is that of the last change, or the compaction point if that is later. Pure.
+key order.
+
+The *position* is the snapshot's revision and the index of its last Raft log entry. The revision is that of the last
+change, or the compaction point if that is later. Pure.
 """
 
 from __future__ import annotations

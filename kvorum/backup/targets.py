@@ -1,5 +1,7 @@
 """Names the points of an archive, and the reasons why one cannot be read.
 
+An *archive* is a continuous backup, and a *point* is a state of the cluster that can be restored from it.
+
 A *history* is the life of one cluster between two restores; an archive can hold several. Its *generation* is its number
 in the archive, which the flag --history takes.
 """
@@ -34,8 +36,8 @@ class Uncertain(Outside):
 
 
 class Broken(Unavailable):
-    """The point depends on a damaged piece. `last_good` is the newest earlier point that does not, as far as the
-    archive has been read."""
+    """The point depends on a damaged or missing file of the archive. `last_good` is the newest earlier point that does
+    not, as far as the archive has been read."""
 
     def __init__(self, text: str, last_good: ExactPoint | None = None) -> None:
         super().__init__(text)
@@ -73,7 +75,7 @@ class ExactPoint(NamedTuple):
 
 class Target(NamedTuple):
     """What to read: a revision, a time in Unix seconds, an exact point, or by default the newest state. If it has both
-    a time and a revision, the revision is where that time was found."""
+    a time and a revision, the revision is the one to which that time has been resolved."""
 
     revision: int | None = None
     time: float | None = None

@@ -119,6 +119,7 @@ class _Range:
         later = self._later_marks()
         following = next(later)
         start_ms = _ms(snapshot.point)
+        # `resume` is a position in the changes at or before the snapshot, so `lowest` is the time of a mark before it.
         lowest = _last_mark(snapshot.resume)
         if lowest and start_ms <= self._time_ms:
             start_ms = min(start_ms, lowest)

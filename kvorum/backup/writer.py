@@ -42,7 +42,8 @@ class Writer:
         self._store = store
         self._recipients = list(recipients)
         self.encrypted = bool(recipients)
-        # pyrage does not reveal an SSH key, so it counts as a new key in every run.
+        # `fingerprint` identifies the recipients, so that the agent takes a new snapshot when they change. pyrage does
+        # not reveal an SSH key, so that counts as a new key in every run.
         texts = [text if text.startswith("age1") else secrets.token_hex() for text in map(str, recipients)]
         keys = "\n".join(sorted(texts))
         self.fingerprint = hashlib.sha256(keys.encode()).hexdigest()[:16] if recipients else ""

@@ -197,7 +197,7 @@ class Agent:
             self._metrics.readiness.interrupted(f"cannot continue the archive: {error.text}")
             self._run = None
             return True
-        # The buffer has turned out to end with a whole log entry, so it can be stored before this batch is added.
+        # If this batch begins with another log entry, the buffer ends with a whole one, and can be stored first.
         if run.open_entry and response.changes and _entry_of(response.changes, 0) != run.open_entry:
             run.open_entry = None
             self._store_due(run)

@@ -4,6 +4,9 @@
 
 Every regular file *.db counts as a snapshot, and its modification time as its age. Other files stay.
 
+Members may share the disk (space.py). Old snapshots are removed while its free space is below `need.wanted`, and a new
+one *fits* only if it leaves `need.least`.
+
 Why a kill between any two lines is harmless: make_room() spares the newest snapshot that verify() has found intact,
 and expire() the one that was just made durable. So an intact snapshot remains if there was one. A lock on the directory
 keeps two runs from each removing the snapshot that the other spares.

@@ -1,5 +1,7 @@
 """Runs the backup agent: one thread for each of its tasks, so that none delays another, by its size or by failing.
 
+The *store* is the directory or bucket that holds the archive. To *follow* the cluster is to fetch its changes.
+
 Until the agent has begun to follow the cluster, a refusal by the store is a mistake in the settings, and ends the
 service. Every other failure of the store is reported and retried. Stopping never waits long for a thread, because a
 kill is harmless.
@@ -171,7 +173,8 @@ class Service:
             self._retention_due = time.monotonic() + self._retention_pause
 
     def _make_room(self, space: MemberSpace, history: layout.History) -> None:
-        with suppress(errors.KvorumError):  # the last need still applies, and the task "changes" reports the outage
+        # If the members cannot be asked, the space that they last needed applies. The task "changes" reports outages.
+        with suppress(errors.KvorumError):
             space.measure()
         if space.is_short() and (base := self._retention.shorten(self._clock.now(), _warn, history)):
             log.warning("a member needs the disk's space, so the archive now begins at %s", show_time(base.point.time))

@@ -129,13 +129,13 @@ def moment() -> ResponseReturnValue:
 
 @pages.route("/undo", methods=["GET", "POST"])
 def plan() -> ResponseReturnValue:
-    """Review or apply an undo of the revisions in the parameter `change`, or else of all after `rev`."""
+    """Review or apply an undo of the revisions in the parameter `change`. Without it, all after `rev` are undone."""
     require_kvorum("Undo")
     return review.respond(_review_of_undo)
 
 
 def _review_of_undo() -> review.Review:
-    """Plan the undo that the URL describes: of the revisions in its parameter `change`, or else back to `rev`."""
+    """Plan an undo of the revisions in the URL's parameter `change`. Without that parameter, go back to `rev`."""
     shared = console()
     keys = selection()
     try:

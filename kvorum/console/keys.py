@@ -76,7 +76,8 @@ def level() -> str:
 @lru_cache(maxsize=4)
 def _with_value(client: Client, key: bytes, mod_revision: int, revision: int, epoch: Hashable) -> pb.KeyValue | None:
     """Fetch a key with its value. The result is cached, so that an open page does not fetch a large value every second;
-    `mod_revision` and `epoch` only identify the cache entry."""
+    `mod_revision` and `epoch` only identify the cache entry. `epoch` changes whenever the cluster may have been
+    restored, after which the same revision can have another value."""
     return next(iter(client.get_response(key, revision=revision).kvs), None)
 
 

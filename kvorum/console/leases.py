@@ -80,6 +80,9 @@ class Overview(NamedTuple):
 
 
 class Reader:
+    """Reads the leases and their entries. `check` is called before each pipeline of requests, and raises to abandon the
+    read once no page asks for its result."""
+
     def __init__(self, client: Client, check: Callable[[], None]) -> None:
         self._client = client
         self._check = check
@@ -93,7 +96,7 @@ class Reader:
                 try:
                     yield call.result()
                 except errors.PermissionDenied:
-                    yield None
+                    yield None  # takes the place of the response, so that responses and requests stay aligned
 
     def infos(self) -> Iterator[tuple[pb.LeaseTimeToLiveResponse, bool]]:
         """Yield each lease, and whether its keys could be read."""

@@ -7,6 +7,8 @@
 A *plan* (kvorum.undo) lists the writes that the deletion or undo would make. The user sees it first, and then confirms
 it.
 
+An *epoch* is a value that changes whenever the cluster may have been restored (kvorum.console.context).
+
 The rules about conflicts and leases are those of kvorum.undo.
 """
 

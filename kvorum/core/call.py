@@ -95,7 +95,7 @@ class Call:
         self.attempts = 0
         self.token = b""  # the auth token of its last attempt
         self.renewed = False  # whether it was sent again because its token was refused
-        self.session = b""  # the session of a write that has been sent in one (kvorum.core.session)
+        self.session = b""  # the exactly-once session in which this write was sent, if any (kvorum.core.session)
         self.in_doubt = False  # an earlier attempt of this write may have been applied
         self.finished = False
         self.reply = b""

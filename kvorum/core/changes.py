@@ -16,7 +16,8 @@ def changes(
 ) -> Request[pb.ChangesResponse]:
     """The next changes after `position`, for a backup. Without a position, only the current position.
 
-    The response has about `max_bytes` of changes (0, and at most: 1 MiB), and the position for the next call.
+    The response has up to about `max_bytes` of changes, and the position for the next call. `max_bytes` is capped at
+    1 MiB, and 0 means 1 MiB.
 
     Raises:
       ChangesDropped: the cluster no longer has the changes.

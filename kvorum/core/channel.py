@@ -21,17 +21,17 @@ A *connection* begins with Hello, a call that identifies the node and lists the 
 New calls go to the current connection only. A node is *suspected* if it responds but cannot serve (no leader, timed
 out), or does not respond within the deadlines. If a new connection may lead to another node, the present one is then
 drained: it gets no new calls. The pending calls that are safe to repeat move on (kvorum.core.probe), and the others
-wait for their responses.
+wait for their responses. A connection is *direct* if its endpoint leads to only one member, unlike a load balancer.
 
-A gRPC connection is also drained after GOAWAY. Then its streams go on (kvorum.core.remainder), and the calls that the
-server has not seen are sent again, also writes.
+A gRPC connection is also drained after GOAWAY. Its open streams and snapshots, its *remainder*, then go on
+(kvorum.core.remainder). The calls that the server has not seen are sent again, also writes.
 
 A pending read that times out, is cancelled or moves on is cancelled at its node, which then sends no response.
 
 If the client has a user, calls wait in the outbox until it is logged in (kvorum.core.login).
 
-With discovery, the channel follows the members, also without calls (kvorum.core.discovery). If it has no connection
-when they are due, it dials once.
+With discovery, the channel refreshes its list of members, also without calls (kvorum.core.discovery). If it has no
+connection when a refresh is due, it dials once.
 
 The caller passes in the time (seconds from any origin), a `random.Random`, and the network events. It reads
 `opening`, `closing`, cancelling(), next_batch() and `finished`. Nothing that arrives from the network raises here:
@@ -327,7 +327,7 @@ class Channel:
             self._drop(current, now, f"no answer within {current.limit_seconds:.3g} s")
         elif self.login is not None and self._awaits_login and self.login.tick(now):
             self._suspect(current, now, "does not answer the login")
-        elif current.unfit:
+        elif current.unfit:  # a write must be repeated in its session, and this node has no sessions
             current.unfit = False
             self._suspect(current, now, "does not support sessions")
         elif now >= current.probe_at:
@@ -517,7 +517,9 @@ class Channel:
                     if call.finished:  # cancelled while it was in flight
                         pass
                     elif status == 0:
-                        if is_recovering and (not call.idempotent or movable(call)):  # it needs a leader
+                        # Dials have timed out before. The success of a call that needs a leader shows that the cluster
+                        # serves again.
+                        if is_recovering and (not call.idempotent or movable(call)):
                             self.endpoints.recovered()
                         call.reply = batch[offset:end]
                         call.error = None  # clear the error of an earlier attempt

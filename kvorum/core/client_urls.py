@@ -1,7 +1,7 @@
 """Endpoints that may be reached by gRPC (kvorum._connections.grpc). kvorum.core.protocols creates them.
 
-They are strings like any other endpoint, so the channels need not tell them apart. Each carries what a transport needs
-to dial it, also to the connections for watches and renewals. Pure.
+They are subclasses of str, so the client's core handles them like any other endpoint. Each carries the options that are
+needed to dial it, which thus also reach the separate connections for watches and lease renewals. Pure.
 """
 
 from __future__ import annotations

@@ -57,8 +57,9 @@ class Discovery:
     def learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
         """Add the members in a response to Hello to the endpoints. If it lists several, forget the former members too.
 
-        A list of one member may be incomplete, so during a refresh MemberList is requested to confirm it. A response
-        over gRPC names no native port, and is ignored.
+        A list of one member may be incomplete. During a refresh, MemberList is requested to confirm it if the client
+        has a login, or has discovered other endpoints that the list would remove. Without that confirmation, nothing is
+        forgotten. A response over gRPC names no native port, and is ignored.
         """
         if not any(member.native for member in hello.members):
             return

@@ -2,6 +2,9 @@
 
     usable ──(refused, lost, silent)──▶ backing off ──(time)──▶ usable
 
+A *dial* is an attempt to connect to an endpoint. Each of its *steps* has a time limit, such as finding the node's
+address and the handshake.
+
 An endpoint's backoff doubles with each consecutive failure, up to BACKOFF_MAX. A success resets that.
 
 A client starts at a random one of the endpoints that the user has given, so a thousand clients with the same list
@@ -13,11 +16,12 @@ keep a reconnect short then. A lost connection to an endpoint that may be a bala
 failure of an endpoint that was not given and has never worked, the client returns to one of the others, the *proven*
 ones. And the first dials get little time.
 
-That time depends on no clock, so it is the same for a client that calls once a minute. It starts at what a dial has
-taken before, and grows with the time that was lost in dials since, until it suffices at any distance.
+That time limit does not grow while the client is idle, so it is the same for a client that calls once a minute. It
+starts near the duration of the quickest dial so far, and grows with the time lost in dials that have timed out, up to
+the dial timeout.
 
-A connection that has timed out is not made again first, because its member may be silent. Only then do client URLs get
-little time too: none of them is hidden, and the next member may be much farther away than the last.
+A connection that has timed out is not made again first, because its member may be silent. Only then do gRPC URLs get a
+short limit too: none of them is hidden, and the next member may be much farther away than the last.
 
 Pure: the caller passes in the time and a `random.Random`.
 """
@@ -38,9 +42,10 @@ BACKOFF_MIN = 0.05
 BACKOFF_MAX = 1.0
 """The maximum backoff in seconds."""
 REDIAL_SECONDS = 0.3
-"""The shortest time limit for a step of a dial."""
+"""The shortest time limit for one step of connecting to an endpoint, such as the handshake."""
 DIAL_MARGIN = 1.25
-"""The factor by which the time limit for a step of a dial must exceed the duration of the quickest dial so far."""
+"""The factor that gives a step of connecting, such as the handshake, some slack: its time limit is at least this
+multiple of the quickest dial so far, unless the dial timeout is shorter."""
 LEARNER = "rpc not supported for learner"
 """The end of the error text with which an etcd learner refuses a call. Its code and prefix depend on the release."""
 
@@ -298,7 +303,8 @@ class Endpoints:
         self._find(address).symptom = symptom
 
     def _successor(self, failed: _Endpoint, now: float) -> _Endpoint:
-        """The endpoint to try after `failed`: one without failures, or else the one that failed longest ago.
+        """The endpoint to try after `failed`: one without failures. If all have failed, it is the one that failed
+        longest ago.
 
         If `failed` is not proven, the choice is among the proven endpoints that are usable now, if there are any.
         """

@@ -87,6 +87,7 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
     hello = pb.HelloResponse.FromString(payload)
     if hello.protocol != PROTOCOL:
         raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
+    # `expected` is set if another port has named `connection.found` as its node's native address.
     if is_other_node(connection.expected, hello):
         raise errors.Unavailable(f"kvorum: names {connection.found} for kvorum clients, but another node is there")
     require_cluster(cluster, hello.header)

@@ -40,7 +40,9 @@ class Keeper(Protocol):
     """The part of either client's LeaseKeeper that recipes use. No method waits.
 
     guard() reports the deletion of a key as a loss, and finish() repeats a request until it succeeds, both in the
-    background (kvorum.sync.renewer). on_loss() registers a callback for the loss of a lease or a lock.
+    background (kvorum.sync.renewer). on_loss() registers a callback for the loss of a lease or a lock. An `Ending`
+    records whether a lease or a lock was lost or given up. For guard(), `created` is the key's create revision, and
+    `seen` a revision at which it still existed.
     """
 
     prefix: bytes

@@ -1,8 +1,9 @@
 """Detects a node that is connected but has no leader.
 
 Such a node holds a request for 7 s before it reports the problem. So when a call that needs a leader has waited for
-PROBE_SECONDS, the channel asks the node for its Status, which needs none. If that names no leader, the calls that are
-safe to repeat move to another endpoint. A slow call at a healthy node stays where it is. Pure.
+PROBE_SECONDS, the channel (the client's state machine for calls) asks the node for its Status, which needs none. If
+that names no leader, the calls that are safe to repeat move to another endpoint. A slow call at a healthy node stays
+where it is. Pure.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ _READS_OF_ANY_MEMBER = frozenset((*_LEASE_READS, *_KEY_READS, *_AUTH_READS))
 
 def movable(call: Call) -> bool:
     """Whether a pending call needs a leader and may be sent again to another node."""
+    # A write in a session may be repeated too, because the cluster applies it only once.
     if call.finished or not (call.idempotent or call.session):
         return False
     if call.session or call.method in _READS_OF_ANY_MEMBER:

@@ -1,5 +1,8 @@
 """Which protocols may be tried for an endpoint. The commands and the Python clients both decide it here.
 
+A *native port* speaks kvorum's own protocol, which CURVE can encrypt. A *client port* serves etcd's gRPC API, and on a
+kvorum node can name that node's native port.
+
 The rule: trying another protocol never changes which server is reached, and never weakens what the user has asked for.
 
     https://, unix:, unixs:     gRPC
@@ -13,8 +16,8 @@ It has these consequences:
 - A native port that a client port names is used only if the same process responds there (kvorum.core.hello).
 - With CURVE keys, no endpoint leads to gRPC without TLS.
 - With TLS settings, a client port given as HOST:PORT is not left for its native port, unless CURVE encrypts that.
-- An endpoint that the user has not named never leads to an etcd. With TLS settings the default has two ports, because
-  a node that requires client certificates keeps its native port from other accounts.
+- An endpoint that the user has not named never leads to an etcd. With TLS settings the default is the native port
+  and then the client port, because a node that requires client certificates keeps its native port from other accounts.
 
 Pure. kvorum._connections.fallback makes the attempts.
 """

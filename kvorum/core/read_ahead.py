@@ -4,8 +4,9 @@
 
 A node announces how many requests it accepts at a time. If it does not, as over gRPC, nothing is requested ahead.
 
-If the link slows down, a whole window delays every response behind it. So a client reads ahead only on a second
-connection to its node. If it gets none, as can happen behind a balancer, it shares the first, one chunk at a time.
+The *window* is the number of requests that may be in flight. If the link slows down, a whole window of chunks delays
+every response behind it. So a client reads ahead only on a second connection to its node. If it gets none, as can
+happen behind a balancer, it shares the first, one chunk at a time.
 
 The node assigns chunks to requests as they arrive, and a request whose token has expired is sent again after later
 ones. So `remaining_bytes` gives a chunk its position. The checksum has none, and is not requested ahead.

@@ -2,7 +2,10 @@
 
 An exception such as KeyboardInterrupt can leave the channel between any two lines. So nothing is read from its
 collections. What a call says about itself is enough: it gets its ID before it is sent, and a write that has a session
-is applied once however often it is sent with that ID. Pure.
+is applied once however often it is sent with that ID.
+
+The *channel* is the client's state machine for calls. Its *backlog* has the calls that wait to be sent (`outbox`) and
+the finished ones. A write is `in_doubt` if an earlier attempt may have been applied. Pure.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """What a gRPC connection still serves after GOAWAY, besides its pending calls: streamed ranges and snapshots.
 
 A proxy sends GOAWAY routinely, and completes the streams that it has accepted. Their further requests cannot move to
-the next connection, so they bypass the outbox. Pure.
+the next connection, so they bypass the *outbox*, the queue of calls that wait for the current connection. Pure.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ class RetryPolicy:
             self._backlog.finish(call, error)
 
     def open_failed(self, connection: Connection, error: KvorumError, now: float) -> None:
-        """Handle a failed SessionOpen, for the writes that wait for it. None has been applied, whatever the error.
+        """Handle a failed SessionOpen, for the writes that wait for it. No such write is applied, whatever the error.
 
         After a refused token or an outage they are retried, and after a rate limit they fail. After any other error
         they are sent without a session.
@@ -85,7 +85,7 @@ class RetryPolicy:
         backlog = self._backlog
         if isinstance(error, errors.Ambiguous) and error.code is Code.UNAVAILABLE:
             call.in_doubt = True
-            call.renewed = False
+            call.renewed = False  # the next refused token counts as its first
             backlog.retry(call, error, now)
         elif isinstance(error, errors.NoLeader):
             # A definite error is better than an attempt that the deadline cuts short, which would be ambiguous.
@@ -115,8 +115,9 @@ class RetryPolicy:
         so the call is repeated until its deadline. But it fails with `error` in two cases:
 
         - It reads a later part of a streamed range, which cannot be repeated.
-        - It was already repeated, and a login cannot help: the application has supplied the token, or the error is
-          UserEmpty, which can be about the request itself. A write in doubt goes on, to learn its recorded result.
+        - It was already repeated, and a login cannot help. That is so if the application has supplied the token. It is
+          also so for UserEmpty, which can be about the request itself. A write in doubt is repeated all the same, to
+          learn its recorded result.
         """
         login = self._login
         needs_new_token = needs_login(error, refused)
@@ -144,6 +145,8 @@ def _etcd_may_have_applied(call: Call, error: KvorumError) -> bool:
         return call.method == Method.MEMBER_PROMOTE
     if error.code is not Code.RESOURCE_EXHAUSTED or isinstance(error, errors.TooManyRequests):
         return False
-    if limit := _GRPC_LIMIT.search(error.text):  # gRPC has the same texts for a request and for a response
+    # gRPC has the same error text for an oversized request and an oversized response. If the request was within the
+    # limit, the response was too large, so the request was executed.
+    if limit := _GRPC_LIMIT.search(error.text):
         return len(call.payload) <= int(limit[1])
-    return True  # quotaApplierV3 applies a put, a transaction or a grant, and then reports NoSpace
+    return True  # etcd's quotaApplierV3 applies a put, a transaction or a grant, and then reports NoSpace

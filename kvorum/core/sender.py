@@ -1,7 +1,11 @@
 """Builds a channel's batches from its outbox, and takes back those that ZeroMQ did not accept.
 
 A *batch* is one message of *records*. Most are calls. The others set the auth token, control a stream, or name the
-*session* of the following writes, in which the cluster applies each of them once (kvorum.core.session). Pure.
+*session* of the following writes, in which the cluster applies each of them once (kvorum.core.session).
+
+The *channel* is the client's state machine for calls (kvorum.core.channel), and its *outbox* has the calls that wait to
+be sent. Hello is the first call on a connection, which identifies the node. A write is *held* while it waits for the
+response to SessionOpen. Pure.
 """
 
 from __future__ import annotations
@@ -167,7 +171,7 @@ class Sender:
         if call.in_doubt:
             if call.session == session.id:  # this node is of an older release
                 self._backlog.retry(call, errors.ConnectionLost(), now)
-                connection.unfit = True
+                connection.unfit = True  # makes the channel look for another node
             else:
                 self._backlog.finish(call, errors.ResultNotKept())
             return False

@@ -42,6 +42,8 @@ class StreamCalls:
         stream = self._streams[id]
         if stream is None or connection is None:
             return None
+        # At an etcd without RangeStream, the transport reads the range in pages. If the auth token is refused between
+        # two pages, it sends a SUSPENDED message, and the stream must be reopened from the next key.
         is_suspended = kind == Kind.STREAM_MESSAGE and payload.startswith(SUSPENDED)
         if is_suspended:
             stream.suspend(payload)

@@ -1,7 +1,8 @@
 """One watch: its request, its progress, and what its reader gets. kvorum.core.watch_channel carries it.
 
 `Watch.next` is the first revision that has not been delivered. A node may split a large response into *fragments*. The
-*backlog* is what has been delivered to the application's reader, and not read yet. Pure.
+*backlog* is what has been delivered to the application's reader, and not read yet. A *broadcast* is a node's
+publication of a range's events for all clients that watch it. A subscribed watch needs no stream of its own. Pure.
 """
 
 from __future__ import annotations
@@ -157,9 +158,9 @@ class Watch:
         """
         if not can_log_in:  # a certificate or a key names the user
             return isinstance(error, errors.AuthOldRevision)
-        if not renews(error, self.token):
+        if not renews(error, self.token):  # a new token would not help
             return False
-        if not needs_login(error, self.token):
+        if not needs_login(error, self.token):  # the token is still valid, so the request is just repeated
             return True
         if not self.renewed:  # the first refusal since a node has created the watch
             self._refused_tokens = ()

@@ -33,8 +33,9 @@ PROBE_TIMEOUT_SECONDS, the connection counts as lost.
 Every stream requires a leader: a member that has none closes it, and the channel goes on to the next member. That
 includes the probe stream, which stays open, so watches that rely on a topic move too.
 
-The client logs in over its other channel (kvorum.core.login) and passes the token to learn(). If a node refuses the
-token, the watches wait for a new one and continue from `next`. Pure.
+*Hello* is the call that opens a connection for calls. Its response lists the endpoints for watches. The client logs in
+over its other channel (kvorum.core.login) and passes the token to learn(). If a node refuses the token, the watches
+wait for a new one and continue from `next`. Pure.
 """
 
 from __future__ import annotations
@@ -179,6 +180,7 @@ class WatchChannel:
         self.refused_token = None
         is_connected = self.current is not None and self.current.phase is Phase.READY
         for watch in [watch for watch in self._watches if watch.state is State.WAITING]:
+            # `seen` is 0 until a node has created the watch. `renewed` means that the watch's own token was refused.
             if is_connected and watch.seen and not watch.renewed:
                 self._open(watch)
                 self.wake_at = 0.0
@@ -276,7 +278,7 @@ class WatchChannel:
                 self._dial(now)
         elif now >= current.give_up_at:
             if current.phase < Phase.READY:
-                self.endpoints.ran_out(current.limit_seconds)
+                self.endpoints.ran_out(current.limit_seconds)  # so that later dials get more time
             self._drop(current, now, "does not answer")
             self._dial(now)
         elif not self._watches and now >= self._idle_since + IDLE_SECONDS:
@@ -624,6 +626,7 @@ class WatchChannel:
         """Handle a stream that the node has closed: end its watch if it was refused, and otherwise leave the node."""
         error = errors.from_wire(status, payload.decode("utf-8", "replace"))
         watch = self._streams.pop(stream, None)
+        # A refusal by an etcd learner is not final if another endpoint may lead to a voter.
         is_final = isinstance(error, errors.Refused) and not self.endpoints.passes_over(connection.endpoint, error)
         if watch is not None and is_final:
             if not self._wait_for_token(watch, error):

@@ -119,7 +119,8 @@ class Routes:
         self.endpoints.prefer(address)
 
     def step_seconds(self, endpoint: str, longest: float) -> float:
-        """The time limit for a step of a dial of this endpoint. `longest` is the dial timeout."""
+        """The time limit for each phase of connecting to this endpoint, such as the handshake. `longest` is the dial
+        timeout. A watch port gets at most FALLBACK_SECONDS if the request port can be tried next."""
         longest = self.endpoints.step_seconds(endpoint, longest)
         return min(longest, FALLBACK_SECONDS) if endpoint in self._fallback else longest
 

@@ -175,7 +175,8 @@ def import_keys(
             plan.prepare(wanted, dry_run=dry_run)
         if prune and not force:
             prune_check.refuse_mistake(client, plan, wanted, has_only_lists=content.has_only_lists)
-        # For --exit-code. Taken before skip_changes(), so that the keys that it skips still count as differences.
+        # For --exit-code. `withheld` counts the file's keys that stay unwritten because they have a live lease. This
+        # comes before skip_changes(), so that the keys that it skips still count as differences.
         differs = plan.remaining or plan.withheld
         record = ConflictRecord(plan, wanted, state_file)
         if skip_conflicts and not restart:

@@ -1,5 +1,7 @@
 """Remembers that a conflict has stopped an import, so that a repetition with --skip-conflicts keeps the other change.
 
+A *conflict* is another client's change of a key after the import has made its *plan*, the list of its writes.
+
 The record has no plan and no values. It is saved before the conflict is reported, and removed after an import of the
 same keys has ended. A crash before it is saved is like any other interruption. After a crash before it is removed, the
 next import with --skip-conflicts merely skips the changed keys again.

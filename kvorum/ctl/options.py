@@ -74,7 +74,10 @@ class Settings:
 
     @cached_property
     def _login(self) -> passwords.User | None:
-        """The credentials from --auth-jwt-token, or else from --user, or None. May prompt for a password."""
+        """The credentials from --auth-jwt-token if it is set, otherwise from --user. None if neither is set.
+
+        May prompt for a password.
+        """
         if self.auth_jwt_token:
             if not re.fullmatch("[!-~]+", token := self.auth_jwt_token.strip()):
                 raise Failure(Exit.BAD_ARGS, "--auth-jwt-token has characters that no token has")

@@ -195,7 +195,8 @@ def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callabl
                 client._write_snapshot(SnapshotReader(client.timeout), file, advance, is_shared=False)
                 return
             except (errors.ConnectionLost, errors.DeadlineExceeded) as error:
-                # A timeout before the first byte is not retried.
+                # Retries are for a connection that breaks, or stalls in the middle of a transfer. A timeout with an
+                # empty file is neither: the node has delivered no data in this attempt, so the command fails.
                 never_began = isinstance(error, errors.DeadlineExceeded) and not file.tell()
                 if never_began or attempt == ATTEMPTS:
                     raise

@@ -266,8 +266,11 @@ class _Feed:
             self._unread.put(errors.ConnectionLost(f"the watch has ended: {str(error) or type(error).__name__}"))
 
     def _lines(self) -> Iterator[bytes]:
-        """Yield the lines of the streamed response. `_has_received` shows meanwhile whether a line has arrived only in
-        part."""
+        """Yield the lines of the streamed response, without their line breaks.
+
+        After each read, set `_has_received` to whether an unfinished line remains. That lets get() tell a large
+        response that is still arriving from a silent feed.
+        """
         line = bytearray()
         while piece := self._response.read1(READ_BYTES):
             *ends, rest = piece.split(b"\n")

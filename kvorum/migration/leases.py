@@ -123,7 +123,7 @@ class Leases:
         # forget() has cleared `_safe_until`, so every lease that the target lacks counts as expired.
         missing = set(self.expired)
         had_keys = any(lease.keys for lease in self.times(self._source, missing, keys=True))
-        self._retain(self._renew_at.keys() - missing)  # the next step grants them
+        self._retain(self._renew_at.keys() - missing)  # so that the next keep() grants the missing ones
         return had_keys
 
     def times(self, store: Store, ids: Iterable[int], *, keys: bool = False) -> list[pb.LeaseTimeToLiveResponse]:

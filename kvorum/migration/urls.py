@@ -1,4 +1,7 @@
-"""A URL of --from or --to. Both protocols take their address and their TLS settings from the same object."""
+"""The URL of an etcd in `kvorumctl migrate --from` or `--to`.
+
+etcd is reached by gRPC or by its JSON API. Both take their address and their TLS settings from the same object.
+"""
 
 from __future__ import annotations
 
@@ -37,8 +40,8 @@ class Url:
         self.tls = tls
         self.rotation = Rotation()
         self.dialed_host = self.host
-        """The host to which JSON requests connect: `host` at first, and later the IP address that responded to the last
-        probe (detection.py). TLS still verifies `host`."""
+        """The host to which JSON requests connect: `host` at first, and later the IP address that responded when
+        detection.py last tested the URL. TLS still verifies `host`."""
         self._has_implied_tls = self.scheme == "https" and "://" not in text
 
     def at(self, address: str) -> Url:

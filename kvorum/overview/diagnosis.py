@@ -1,6 +1,10 @@
 """Diagnoses a cluster's problems and suggests a remedy for each.
 
 Pure: a survey in, problems out. Each function looks for one kind of problem. The most urgent come first.
+
+A *survey* has the status and the metrics of each member, as a `Seen` (survey.py). Its `status` is None if the member
+did not respond, and it is `misdirected` if another node responded at its address. `survey.all_wait` means that all
+members that responded still wait to join their cluster or to get its data.
 """
 
 from __future__ import annotations

@@ -66,7 +66,8 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
         return Verdict(Answer.YES, f"{member.name} can stop: {count}.")
     # Too few healthy voters would remain. But stopping a member that is already down changes nothing.
     if member.status is None:
-        if serves or member.misdirected:  # a member that was not reached may be part of the quorum
+        # It was not reached, but may be running if the cluster serves, or if another node responded at its address.
+        if serves or member.misdirected:
             return _unknown(member, [f"it {_unfit_reason(member)}", *reasons])
         return Verdict(Answer.YES, f"{member.name} can stop: it is down already.")
     # The voters whose address leads to another node may be healthy, and would complete the quorum.

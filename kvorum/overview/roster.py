@@ -4,7 +4,8 @@
     each member's endpoint ──Hello, MemberList──▶ this member, of this cluster, with the same members?
 
 Hello is kvorum's handshake. Its response has the ids of the cluster and the member, and an *instance id*, which
-identifies the running node.
+identifies the running node. An endpoint of the form URL#ID (PIN is the #) means the member with that ID behind the load
+balancer at URL. In the code, a node's `ids` are (cluster id, member id).
 
 An address proves nothing. A member may advertise 127.0.0.1, which from another machine leads to that machine's member,
 and a restore or a lost disk may put another cluster at a known address. So a member counts as reached only after the
@@ -248,7 +249,8 @@ class RollCall:
     ) -> list[Entry]:
         """Try each member's addresses in `routes` in order, and return an Entry for each member.
 
-        The entry has the first address that leads to the member, or else the first failure. Consumes `routes`.
+        The entry has the first address that leads to the member. If none does, it has the first address and its error.
+        Consumes `routes`.
         """
         entries = {id: Entry(member, "") for id, member in members.items()}
         given = _responding(self._given, nodes).values()

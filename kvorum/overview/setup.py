@@ -13,7 +13,7 @@ _LABEL = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*")')
 
 
 def labelled(one: Seen, metric: str) -> Iterator[tuple[str, dict[str, str], float]]:
-    """The full name, the labels and the value of each series of a metric."""
+    """The full name, the labels and the value of each series of `metric` that the member `one` has reported."""
     for name, value in one.metrics.items():
         if name.startswith(f"{metric}{{"):
             yield name, {label: _text(quoted) for label, quoted in _LABEL.findall(name)}, value

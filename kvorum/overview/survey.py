@@ -35,7 +35,7 @@ class Seen:
         self.endpoint = endpoint
         self.name = member.name or f"{member.ID:x}"
         self.has_started = bool(member.name or endpoint)
-        self.is_founder = False
+        self.is_founder = False  # it is known to be one of the cluster's initial members
         self.peer_urls = list(member.peerURLs)
         self.status: pb.StatusResponse | None = None
         self.error = ""

@@ -1,6 +1,6 @@
 """The content of `kvorumctl top` and of a node's status page, as text lines and tables without layout.
 
-Rates and mean durations need two surveys. Pure.
+A *survey* is one reading of the status and metrics of all members (survey.py). Rates and mean durations need two. Pure.
 """
 
 from __future__ import annotations

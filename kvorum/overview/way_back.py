@@ -24,7 +24,7 @@ def oldest_release(survey: Survey) -> tuple[str, list[str]]:
     # "now" is the oldest release that reads a member's present data, and "eventually" the oldest that reads it once no
     # member holds the format. A member holds it only if its release can still read every member's data.
     readers = [_reported(one, "kvorum_oldest_reader", "now") for one in survey.members]
-    if not any(readers) or survey.conflicts:
+    if not any(readers) or survey.conflicts:  # conflicts are signs that the nodes do not form one cluster
         return "", []
     eventually = max(_reported(one, "kvorum_oldest_reader", "eventually") for one in survey.members)
     holders = [one for one in survey.members if max(readers) <= _held_at(one) < eventually]

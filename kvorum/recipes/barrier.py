@@ -210,10 +210,10 @@ class BaseDoubleBarrier:
         while exists:
             entered = yield api.get_prefix_response(self._waiting, count_only=True)
             if entered.count < self._count:
-                entry.guard(entry.revision)
+                entry.guard(entry.revision)  # watches the entry's key, so that its deletion ends the wait
                 return (yield from self._wait_ready(first.revision, until, entry.ending))
             opened, responses = yield from Write(self._open(entry, entered.header.revision)).resolve()
-            yield None  # a cancellation during the write is raised here
+            yield None  # a step that does nothing, but raises a cancellation of the asyncio task during the write
             if opened:
                 return True
             # The entry's key is gone, or another participant has entered since the count and may have opened the
@@ -256,7 +256,9 @@ class BaseDoubleBarrier:
         """
         if (entry := self._entry) is not None and entry.revision:
             try:
-                if not entry.ending.happened:  # by the time of a repeated delete, the next round may have begun
+                # Note the revision before leaving. If the deletion's response is lost, the revision of a repeated
+                # deletion could already belong to the next round.
+                if not entry.ending.happened:
                     entry.left_at = (yield api.get_response(entry.key, count_only=True)).header.revision
                 yield from entry.leave()
             finally:

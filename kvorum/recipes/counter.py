@@ -45,7 +45,8 @@ class BaseCounter:
             unchanged = txn.mod(self._key) == (meta.mod_revision if meta else 0)
             request = api.transaction([unchanged], [txn.put(self._key, str(new))], [txn.get(self._key)])
             write = Write(request)
-            # The creation of the key is not safe to repeat (kvorum.recipes.writes).
+            # resolve() repeats a write whose response was lost, and keeps that error in `write.doubt`. The creation of
+            # the key is sent only once, because a late copy could bring back a deleted key (kvorum.recipes.writes).
             done, responses = (yield from write.resolve()) if meta else (yield request)
             if done:
                 return new

@@ -46,7 +46,12 @@ class Leader(NamedTuple):
 
 
 class BaseElection:
-    """The state and the steps of an Election, shared by the synchronous and the asyncio version."""
+    """The state and the steps of an Election, shared by the synchronous and the asyncio version.
+
+    `Steps` are generators that yield requests for either client to send (kvorum.recipes.steps). A QueueEntry is a
+    candidate's key in the queue. It is `granted` once it is first, its `ending` records that it was lost or given up,
+    and abandon() has its key removed in the background.
+    """
 
     def __init__(
         self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], object] | None

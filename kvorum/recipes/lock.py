@@ -137,7 +137,7 @@ class BaseLock(Holder):
         self._new_entry = partial(QueueEntry, keeper, queue_prefix(name), ttl, lease)
         self._on_lost = on_lost
         self._owners = Owners()
-        self._leaving: QueueEntry | None = None  # until its release has succeeded
+        self._leaving: QueueEntry | None = None  # the acquisition being released, until that has succeeded
 
     def _caller(self) -> Caller:
         return thread_caller()
@@ -220,7 +220,8 @@ class Lock(BaseLock, SyncHolder):
       name: the name of the lock, the same for all processes.
       ttl: the lease's TTL in seconds. If the holder dies, the lock is released after this time.
       lease: hold the lock with this lease instead of a new one. It is not revoked when the lock is released.
-      on_lost: called in another thread if the lock is lost while it is held: with the Hold of take(), or else the Lock.
+      on_lost: called in another thread if the lock is lost while it is held. Its argument is the Hold after take(), and
+        the Lock after acquire() or `with`.
     """
 
     def __init__(

@@ -14,6 +14,9 @@ they count as that caller until they make an attempt of their own.
 Exclusion keeps a second release, or a release after a timeout, from releasing the next holder's lock. It does not apply
 to an acquisition that may have been made on the caller's behalf (`_Exclusion.covers`).
 
+Each attempt has an *entry* in the lock's queue. The entry is `granted` while it is an acquisition, and `holds` while
+that acquisition is not lost. Its `ending` has happened once it is lost or given up.
+
 Nothing here takes a mutex, so signal handlers may use it.
 
 Private (docs/reference/python.md).

@@ -15,6 +15,9 @@ have ended while it waited (Jepsen found this bug in etcd 3.4.3).
 Another client may still write the plain key with the same lease. So after a lost response, a key counts as the entry's
 only if it has the join's value. A lock has no value of its own, so on the caller's lease it gets a random *tag*.
 
+A function that returns `Steps` is a generator of requests and waits, which either client can run (steps.py). An
+`Ending` records that an entry or a lease was lost or given up, and notifies its listeners.
+
 No entry stays without an owner. abandon() can be called at any moment. It has the *lease renewer*, which is the
 client's background thread or task, remove whatever may exist:
 
@@ -187,8 +190,8 @@ class QueueEntry:
         on the caller's lease is still in doubt afterwards, the lease renewer deletes any key that it creates later.
         """
         is_plain = self.key == key_of(self._prefix, self.lease)
-        # Another client with the caller's lease may have the plain key. After a lost response, the
-        # join could mistake that key for its own.
+        # Another client with the caller's lease may have the plain key. After a lost response, the join could mistake
+        # that key for its own. So if the key exists, let join() try another name.
         if is_plain and not self._owns_lease and (yield api.get_response(self.key, count_only=True)).count:
             self._unclaim()
             return
@@ -350,8 +353,8 @@ class QueueEntry:
     def _delete_when_created(self) -> Cleanup:
         """A Cleanup, for the lease renewer to repeat, that deletes the key if a join in doubt creates it late.
 
-        It spares the key that the entry is known to have. It ends when it has deleted a key for each join in doubt,
-        DOUBT_SECONDS after its first response, or with the lease.
+        It spares the key that the entry is known to have. It ends at the earliest of three events: it has deleted a key
+        for each join in doubt, DOUBT_SECONDS have passed since its first response, or the lease has ended.
         """
         key = self._whole_key
         is_from_join = [txn.lease(key) == self.lease.id, txn.value(key) == self._joined_value]

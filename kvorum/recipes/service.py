@@ -69,7 +69,8 @@ def listing(keeper: Keeper, key: bytes, metadata: Key, ttl: int) -> Steps[LeaseH
     lease: LeaseHandle = yield from Write(Grant(ttl)).resolve()
     try:
         put = yield from Write(api.put(key, metadata, lease)).resolve()
-        yield None  # a cancellation during the put is raised here
+        yield None  # a cancellation point: if the asyncio task was cancelled during the put, that is raised here
+        # Watch the key, and report its deletion as the loss of the lease.
         keeper.guard(keeper.prefix + key, 0, put.header.revision, lease._ending)
     except GeneratorExit:
         lease.let_go()

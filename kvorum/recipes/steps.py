@@ -5,7 +5,7 @@ The generator yields a step and gets its result. If the step fails, the error is
     step          result
     Request       the response to the call (kvorum.core.api)
     Grant         a Lease that the client keeps alive
-    WatchOnce     the first WatchResponse, or None after the timeout or the ending
+    WatchOnce     the first WatchResponse, or None after the timeout or when the step's lock or lease has ended
     NextPart      the next part of a streamed response, or None after the last
     Blocking      the result of a function that blocks
     Pause         nothing, after a delay

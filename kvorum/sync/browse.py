@@ -19,7 +19,10 @@ T = TypeVar("T")
 
 
 def pages(call: Callable[[Request[Any]], Any], plan: Plan[T]) -> Iterator[T]:
-    """Send the plan's requests with `call`, and yield its pages."""
+    """Send the plan's requests with `call`, and yield its pages.
+
+    A plan is a generator that yields both requests and pages of results. It is sent each request's response or error.
+    """
     try:
         step = next(plan)
         while True:

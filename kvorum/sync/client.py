@@ -396,7 +396,7 @@ class Client(WatchMethods, BrowseMethods):
         """Yield the client for a snapshot's download: a second one at the same node if possible, or else this one.
 
         Only a second client requests several chunks at a time, because they would delay this client's other calls. If
-        the node fails the second client, this client leaves that node too.
+        the second client's connection to the node fails, this client leaves that node too.
         """
         node = identity_of(self.hello())
         if isinstance(self._channel.address, ClientUrl):  # gRPC does not read ahead

@@ -1,9 +1,11 @@
 """Drives a channel for the threads of a synchronous client. No thread runs in the background for calls.
 
+A *channel* is the state machine that carries a client's calls to the cluster (kvorum.core.channel).
+
     one thread        the caller sends its call, polls the sockets and reads the response itself
     several threads   one of them does the I/O for all; the others put their calls into the inbox and wait. Calls that
                       accumulate there are sent as one batch.
-    no call           kvorum.sync.idle_engines pumps the channel, so that it follows the cluster's members
+    no call           kvorum.sync.idle_engines does the I/O, so that the channel can refresh its list of members
 
 The *I/O lock* determines which thread does the I/O: only its holder touches the channel and the sockets. The inbox is a
 deque, whose append is atomic, so adding a call needs no lock.
@@ -259,7 +261,7 @@ class Engine:
             if self._sleeping:
                 self._wake()
             left = until - monotonic()
-            if holder[1] is _NO_CALL:  # unlike other holders, it will not send this thread's calls
+            if holder[1] is _NO_CALL:  # _pump_if_idle() has the lock, and will not send this thread's calls
                 left += OVERDUE_SECONDS
             if left <= 0:
                 break
@@ -318,7 +320,7 @@ class Engine:
             for fd in readable or ():
                 transport.readable(fd)
             transport.pump(now)
-            # Once the channel follows the members, it needs I/O between calls too.
+            # Once the channel has scheduled a refresh of its list of members, it needs I/O between calls too.
             if self._idle_pump is None and channel.discovery.refresh_at != NEVER:
                 self._idle_pump = weakref.WeakMethod(self._pump_if_idle)
                 idle_engines.add(self._idle_pump)

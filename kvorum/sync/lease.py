@@ -90,7 +90,8 @@ class Lease(LeaseHandle):
 class BaseKeeper:
     """The base of both clients' LeaseKeeper. It passes work to the Renewer, the thread that keeps leases alive.
 
-    A client of namespace() has a keeper of its own, with its key `prefix`, but shares the Renewer.
+    A client of namespace() has a keeper of its own, with its key `prefix`, but shares the Renewer. For locks and
+    elections, guard() reports the deletion of a key as a loss, and finish() retries a cleanup in the background.
     """
 
     def __init__(self, renewer: Renewer, prefix: bytes) -> None:

@@ -1,6 +1,7 @@
-"""The background work of either client: it renews leases, watches the keys of holders, and finishes failed releases.
+"""The background work of a client, sync or asyncio: it renews leases, watches holders' keys, and repeats cleanups.
 
-A *holder* owns a key on a lease, such as that of a lock. An Ending tells it when the key or the lease is gone.
+A *holder* owns a key on a lease, such as that of a lock. An Ending tells it when the key or the lease is gone. A
+*cleanup* is a request that is repeated in the background, such as a failed release of a lock.
 
     any thread ──(commands)──▶ the renewer's thread ──▶ a second client, with its own connections
                                         └──(Ending)──▶ waiters, and the application's callbacks in other threads
@@ -155,7 +156,7 @@ class Renewer:
     def _run(self) -> None:
         # Several threads may be started at once. A command that is posted while this one ends starts none.
         while self._commands and not self._closed and self._running.acquire(False):
-            self._bell = Bell()  # one from before a monkey patch would block all green threads
+            self._bell = Bell()  # a Bell made before a monkey patch, such as gevent's, would block all green threads
             self._thread = threading.current_thread()
             try:
                 self._serve()
@@ -230,7 +231,7 @@ class Renewer:
             self._unanswered += 1
 
     def _keep(self, lease: HeldLease) -> None:
-        if (earlier := self._keepalives.add(lease)) is not None:  # the ID was free again
+        if (earlier := self._keepalives.add(lease)) is not None:  # the ID was granted again, so `earlier` has ended
             earlier.ending.lose()
 
     def _renew(self, renewal: Renewal) -> None:

@@ -28,7 +28,7 @@ def download(
     *,
     is_shared: bool = False,
 ) -> Generator[bytes, None, None]:
-    """Yield the chunks of a snapshot, which can be empty.
+    """Yield the chunks of a snapshot. A chunk can be empty.
 
     `exchange` sends one request and waits for its response. Requests for later chunks are submitted ahead to `engine`,
     which belongs to the same client, unless the connection `is_shared` with other calls. `timeout` limits the wait for

@@ -240,7 +240,9 @@ class Responses(Iterator[WatchResponse]):
             raise self._end
         if not self._queue.items:
             self._thread.check_process()
-            if self._watch.state is State.PAUSED:  # an exception may have kept a response from being counted
+            # A watch whose reader fell behind is paused until all its responses are counted as read. An exception may
+            # have kept one from being counted, so resume the watch now that the queue is empty.
+            if self._watch.state is State.PAUSED:
                 self._thread.caught_up(self._watch)
         delivery = self._queue.get(timeout)
         if delivery is None:

@@ -5,6 +5,9 @@
 Only this thread touches the watch channel and its sockets. It starts with the first watch. It runs no code of the
 application: callbacks have a thread of their own (kvorum.sync.callbacks).
 
+The *watch channel* is the state machine of the watches, without I/O. It hands out *deliveries*: a watch's creation, a
+response, or the error that ends it. Hello is the call that tells a client the members and their addresses.
+
 Private (docs/reference/python.md).
 """
 
@@ -234,6 +237,7 @@ class WatchThread:
         """The time at which _ask() must next send Hello or a read for the watches. Infinite if they need neither."""
         channel = self._channel
         never = float("inf")
+        # The channel has `doubts` if a member has shown a watch an older revision than it had seen.
         hello_at = self._hello_at if channel.needs_hello and self._receivers else never
         return min(hello_at, self._check_at if channel.doubts and self._call is not None else never)
 

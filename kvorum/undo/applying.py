@@ -2,7 +2,8 @@
 
     check the whole range ──▶ [ record "pending" ──▶ transaction ──▶ record "done" ] ... ──▶ check ──▶ last transaction
 
-A plan has one row for each key (plan_file.py), and a batch is the rows that one transaction writes.
+A plan has one row for each key (plan_file.py), and a batch is the rows that one transaction writes. A function that
+returns `Steps` is a generator: it yields requests, and a client sends it their responses (kvorum.recipes.steps).
 
 The comparisons alone guarantee that nobody's write is overwritten. The checks find changes to the other keys of the
 range, and find conflicts before anything is written. A run counts the writes of earlier runs only if they are still
@@ -113,7 +114,8 @@ class Applier:
             progress(total, total)
 
     def _next_batch(self, after: int) -> list[Row]:
-        """The rows of the next transaction: the pending ones, or else unwritten ones with IDs above `after`."""
+        """The rows of the next transaction: the pending ones if there are any, otherwise unwritten ones after row
+        `after`."""
         if pending := self._pending():
             return pending
         if self._head.pending is not None:  # all its keys are skipped now
@@ -196,7 +198,8 @@ class Applier:
     # ---- leases
 
     def _drop_leases(self, batch: list[Row], ended: set[int]) -> bool:
-        """Detach or skip the rows whose lease is in `ended`, as the plan says. Returns whether there were any."""
+        """Update the rows whose lease is in `ended`: if the plan has `detach`, they will be written without a lease,
+        and otherwise skipped. Returns whether there were any."""
         rows = [leases.without_lease(row, self._head.detach) for row in batch if row.attached in ended]
         if rows:
             self._file.update(rows)
@@ -252,7 +255,7 @@ class Applier:
             Two fields are reused as flags. `version` is 1 if the plan skips the key, so that a change is no conflict.
             `lease` is set if the plan has written the key with that lease, so that its expiry is no conflict.
             """
-            yield None
+            yield None  # sends no request; it makes this function a generator, and is a cancellation point
             return [
                 pb.KeyValue(
                     key=row.key,

@@ -52,9 +52,9 @@ class Backup(Protocol):
     def read(
         self, start: bytes, end: bytes | None, revision: int | None, time: float | None, live: bytes
     ) -> AbstractContextManager[State]:
-        """Open the keys of [start, end) at a revision, or else at a time. Raises UndoError.
+        """Open the keys of [start, end) at `revision`, or at `time` if `revision` is None. Raises UndoError.
 
-        `live` is the ID of the running cluster's history, or empty. If the backup has several, that one is preferred.
+        `live` is the ID of the running cluster's history, or empty. That history is preferred among the backup's.
         """
 
 

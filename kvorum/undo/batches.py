@@ -1,5 +1,8 @@
 """Packs the rows of a plan into transactions within the cluster's limits.
 
+A *row* is one key of an undo's plan, with the write that it needs. A function that returns `Steps` is a generator,
+which yields requests and gets their responses (kvorum.recipes.steps).
+
 Private (docs/reference/python.md).
 """
 

@@ -1,5 +1,8 @@
 """The steps of a diff whose two ends are revisions or times, and come from the cluster or from a backup.
 
+A function that returns `Steps` is a generator. It yields each request, and the client that runs it sends back the
+response or throws the error into it (kvorum.recipes.steps).
+
 Private (docs/reference/python.md).
 """
 
@@ -43,6 +46,7 @@ class Side:
         first write stands for the empty cluster. `flag` is the command line flag that messages name, such as --from.
         """
         if self._backup is not None:
+            # The ID of the cluster's history (its revisions since the last restore) selects the backup's matching one.
             self._live = yield from backups.live_history()
         if time is not None:
             try:

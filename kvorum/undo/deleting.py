@@ -4,6 +4,8 @@ One transaction deletes the whole range, if no key in it is newer than the plan.
 conflicts are skipped or the range is too large to compare, it is applied like any other plan. The plan is temporary,
 and every transaction has its comparisons, so neither a crash nor a repetition deletes another key.
 
+The methods that return `Steps` are generators: they yield each request, and are sent its response.
+
 Private (docs/reference/python.md).
 """
 
@@ -51,7 +53,7 @@ class DeletionPlan(Plan):
         """Save a row that deletes each selected key of the newest revision, and find the cluster's limits."""
         hello: pb.HelloResponse = yield api.hello()
         header = yield from newest(keys.start)
-        # Only kvorum is known to report a key's lease without its value.
+        # Only kvorum is known to report a key's lease without its value. Its Hello has `request_bytes_max`.
         stream = Stream(*keys.range, header.revision, keys_only=bool(hello.request_bytes_max))
         count = 0
         while (kvs := (yield from stream.page())) is not None:

@@ -3,6 +3,10 @@
 The plan is temporary. A crash is harmless at any point, because the next import compares the file with the cluster
 again, and so writes what is still missing.
 
+A *plan* has a *row* for each key, with the action to take on it. The rows are kept in the *plan file* (`_file`),
+whereas "the file" is the imported one. A function that returns `Steps` is a generator that yields requests and receives
+their responses (kvorum.recipes.steps).
+
 Private (docs/reference/python.md).
 """
 
@@ -80,10 +84,11 @@ class Wanted:
         return checksum.hexdigest()
 
     def pages(self) -> Pages:
+        """A function whose steps return the file's next _PAGE_KEYS keys and values, or None after the last."""
         items = iter(self.values.items())
 
         def page() -> Steps[Iterable[pb.KeyValue] | None]:
-            yield None
+            yield None  # makes this a generator of steps; it sends no request, and is only a cancellation point
             return [pb.KeyValue(key=key, value=value) for key, value in islice(items, _PAGE_KEYS)] or None
 
         return page

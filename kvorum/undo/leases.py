@@ -1,5 +1,8 @@
 """Finds out whether the lease that a key had is still the same lease, and which keys belong to a live lease's owner.
 
+A `Row` says what an undo does with one key; `attached` is the lease that its write gives the key. A function that
+returns `Steps` is a generator that yields requests and is sent their responses (kvorum.recipes.steps).
+
 Private (docs/reference/python.md).
 """
 

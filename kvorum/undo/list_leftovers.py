@@ -1,5 +1,7 @@
 """Finds the keys that an import without a prune leaves inside the file's lists.
 
+An import writes a file's values as keys. With a *prune*, it also deletes the other keys below its prefix.
+
 An element of a list is stored under its position, as in hosts/0/port. If the file drops an element, the following ones
 move up. Without a prune, each then inherits the stored fields that only the former element at its position had.
 
@@ -37,6 +39,7 @@ def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]
         try:
             while (kvs := (yield from stream.page())) is not None:
                 for kv in kvs:
+                    # A prune keeps the file's keys, the keys that it is told to spare, and by default those on a lease.
                     is_kept = kv.key in wanted.values or kv.key in wanted.spared
                     is_owned = kv.lease and not wanted.overwrite_live
                     # The stream can also have keys between the lists, so the key must be before the end of the last

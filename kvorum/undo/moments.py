@@ -1,5 +1,8 @@
 """Asks the cluster which revision it had at a time.
 
+A function that returns `Steps` is a generator. It yields each request, and the client that runs it sends back the
+response or throws the error into it (kvorum.recipes.steps).
+
 Private (docs/reference/python.md).
 """
 

@@ -1,4 +1,8 @@
-"""The plan of an undo: what both clients share.
+"""The plan of an undo: what the synchronous and the asyncio client share.
+
+An undo puts keys back to an earlier state, its *target*. Its *plan* lists the writes for that. The plan's file has a
+row for each key, and a *head* with the target and the progress. The *guarded* keys are those whose change by somebody
+else is a conflict. A method that returns Steps is a generator of requests for either client (kvorum.recipes.steps).
 
 Private (docs/reference/python.md).
 """
@@ -45,7 +49,8 @@ class UndoOptions(TypedDict, total=False):
       live_leases: what happens to a key of a live lease, such as a held lock. "skip", the default, leaves it as it is
         now. "overwrite" treats it like any other key, which can give a lock two holders.
       archive, age_identities, snapshot: where to read the target if the cluster has compacted it.
-      history: the number of the archive's history to read. By default it is the cluster's.
+      history: the number of the archive's history to read. A history is the life of a cluster between two restores. By
+        default it is the cluster's.
       state_file: keeps the plan and the progress, so that another process can resume. By default they are temporary.
       restart: make a new plan although `state_file` has an unfinished one.
       check_writes: with False, planning needs only read permission, and apply() can be denied halfway.

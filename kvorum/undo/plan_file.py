@@ -1,7 +1,8 @@
 """The plan of an undo and its progress, in an SQLite file that one process at a time can open.
 
-The file has a row for every key that the plan lists or guards, and the values to write. Applying it therefore needs
-neither the cluster's history nor a backup. Every method that writes is atomic, and durable unless it says otherwise.
+The file has the values to write, and a row for every key that the plan lists or *guards*, that is, checks for changes
+by other clients. Applying it therefore needs neither the cluster's history nor a backup. Every method that writes is
+atomic, and durable unless it says otherwise.
 
 Private (docs/reference/python.md).
 """

@@ -1,5 +1,9 @@
 """Makes the plan of an undo: compares the range at the target revision with the range now.
 
+The *plan* is a file with one row for each key, which says what to do with it, and a *head* that describes the undo and
+is saved last. A function that returns `Steps` is a generator that yields requests and is sent their responses, so that
+either client can run it (kvorum.recipes.steps).
+
 Private (docs/reference/python.md).
 """
 
@@ -83,7 +87,7 @@ def revision_of(target: Target) -> Steps[tuple[int, bool]]:
 
 
 def open_backup(stack: ExitStack, target: Target, start: bytes, end: bytes, revision: int | None) -> Steps[State]:
-    """Open a range of the target's backup at `revision`, or else at the target's time. `stack` closes it."""
+    """Open a range of the target's backup at `revision`, or at the target's time if that is None. `stack` closes it."""
     assert target.backup is not None
     time = target.time if revision is None else None
     live = yield from backups.live_history()
@@ -225,7 +229,7 @@ class Planner:
         else:
             row = row._replace(action="update" if new else "create", lease=old.lease)
             if old.lease and (yield from self._has_ended(old.lease)):
-                # The key already is as a detaching write would leave it.
+                # With `detach`, the old value is written without a lease. The key may be in that state already.
                 if self._target.detach and new and (new.value, new.lease) == (old.value, 0):
                     return row._replace(action=UNCHANGED)
                 row = leases.without_lease(row, self._target.detach)

@@ -1,4 +1,4 @@
-"""Finds the parts of a selection that the user may read.
+"""Finds the parts of a selection, which is a key prefix or one exact key, that the user may read.
 
 A client that logs in with a certificate or a token does not know its user, so it cannot ask for the roles. But the
 Usage request, which `kvorumctl du` sends, names the readable keys, also deleted ones until they are compacted. Each is
@@ -33,7 +33,7 @@ def parts_of(keys: Selection) -> Steps[list[Selection]]:
 
 def _is_readable(keys: Selection) -> Steps[bool]:
     try:
-        yield api.transaction(failure=[pb.RequestOp(request_range=_request(keys))])  # authorized, but not run
+        yield api.transaction(failure=[pb.RequestOp(request_range=_request(keys))])  # checked, but never executed
     except errors.PermissionDenied:
         return False
     return True

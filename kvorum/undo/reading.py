@@ -1,5 +1,8 @@
 """Reads a range at two revisions side by side, in key order and in bounded memory.
 
+A function that returns `Steps` is a generator that yields requests and receives their responses, so that both the
+synchronous and the asyncio client can run it (kvorum.recipes.steps).
+
 Private (docs/reference/python.md).
 """
 
@@ -35,7 +38,7 @@ class Stream:
         self._parts: NextPart | None = None
 
     def page(self) -> Steps[Iterable[pb.KeyValue] | None]:
-        """The next keys, which can be none, or None after the last."""
+        """The next keys, which can be an empty list. None once the whole range has been read."""
         while True:
             reopened = self._parts is None
             if self._parts is None:

@@ -4,8 +4,10 @@ The cluster does not show who has put a key back, and a resumed plan must leave 
 undo that takes the writes back says so itself, after it has made them. A crash before that is harmless: the keys then
 count as changed by somebody else.
 
-Every release assumes that no unwritten row precedes a pending transaction. So if that has not taken effect, it is
-forgotten. Should it still arrive, its keys also count as changed by somebody else.
+Every release assumes that no unwritten row precedes a pending transaction. So if that transaction has not taken effect,
+it is forgotten. Should it still arrive, its keys also count as changed by somebody else.
+
+A plan has a *row* for each key. Its *pending* transaction is one that was sent, but whose outcome is unknown.
 
 Private (docs/reference/python.md).
 """
@@ -31,8 +33,8 @@ def reopen(unfinished: PlanFile, revert: PlanFile, reverted: Revisions) -> Steps
     """
     head = unfinished.head
     assert head is not None
-    # The pending transaction is affected if it was sent before the last reverted revision, and so can be among the
-    # reverted ones, or if earlier rows will become unwritten (see the header).
+    # The pending transaction is affected if it can be among the reverted revisions: `pending[2]`, a revision before it,
+    # is below the last of them. It is also affected if earlier rows will become unwritten (see the header).
     if head.pending is not None and (head.pending[2] < reverted.last or _has_written(unfinished, reverted)):
         readable = Guarded(next(unfinished.rows()).key, b"")
         yield from Applier(unfinished, batches.Limits(1, 0), False, readable).settle()

@@ -8,6 +8,9 @@ one after the other, newest first.
 The exception is a key to which a later revision has written the content that it already had. An undo never makes such
 a write, so a client has set the value on purpose, and the key is a conflict.
 
+A plan has a *row* for each key. An *effect* is the net change that the chosen revisions have made to one key. A
+function that returns `Steps` is a generator, which yields requests and gets their responses (kvorum.recipes.steps).
+
 Private (docs/reference/python.md).
 """
 
@@ -208,6 +211,7 @@ def _add_rows(
             row = yield from planner.row(count, Difference(effect.key, before, present))
             # A later change is no conflict if the key is already as before, or is skipped anyway for its ended lease.
             has_changed = content(present) != effect.after and row.action not in (UNCHANGED, "lease-ended")
+            # `is_mixed`: between two chosen revisions, another one gave the key a content other than its original one.
             if effect.is_mixed or has_changed or (effect.key in repeated and row.action in WRITES):
                 row = row._replace(action="conflict")
             if row.action != UNCHANGED:

@@ -2,7 +2,7 @@
 
 RocksDB records only the compressed sizes. So a thread reads the record headers of each new file once, and those of all
 files after an opening. Until then a file counts with its size on disk, which understates the reclaimable space and
-delays a collection. A file's garbage is taken to be as compressible as the whole file.
+delays a garbage collection. A file's *garbage*, its obsolete values, is taken to be as compressible as the whole file.
 
 RocksDB lists the files together with each table's first and last key, and holds the GIL meanwhile. With very long keys,
 that stalls the process noticeably, so a pause follows an expensive listing.

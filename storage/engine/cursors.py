@@ -7,8 +7,9 @@ RocksDB keeps a *deletion marker* for each deleted row until it compacts that ro
 after many markers in a row, so that its handle can find a faster way past them.
 
 An iterator advances only when the next row is requested, because very many markers can follow the last row that is
-needed. `targets` looks up the target of a reference (storage.engine.references), as of the cursor's creation. Without
-it, values are returned as they are stored. `handle` owns the cursor (storage/engine/rocks_handles.py). Pure.
+needed. A row can hold a *reference* to a large value in another row (storage.engine.references). `targets` looks that
+value up, as of the cursor's creation. Without it, values are returned as they are stored. With `brief`, a reference
+yields only its KeyValue's metadata. `handle` owns the cursor (storage/engine/rocks_handles.py). Pure.
 """
 
 from __future__ import annotations
@@ -173,7 +174,7 @@ class RowValues:
     """Returns the values from the cursor's position on, in batches. Implements storage.engine.base.Values.
 
     Fetching the keys too would take a third longer. But resuming after a stop at deletion markers needs the last key.
-    So the cursor may be one that stops only if it reads `k` rows, whose values are KeyValues and contain their keys.
+    So pass a cursor that can stop only for `k` rows (each key's latest KeyValue), whose values contain their keys.
     """
 
     def __init__(self, cursor: Cursor, handle: Handle, targets: Lookup | None) -> None:

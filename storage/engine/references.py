@@ -12,9 +12,9 @@ backups see the same rows either way, and members need not agree on which rows a
 with the byte `r`.
 
 A reference never dangles. It is written in the same batch as its target or after it, and only if the target ends with
-exactly the bytes that it replaces. An `r` row never changes, and the sweep deletes it only after the `k` row has been
-replaced or deleted (Keyspace.sweep cleans first). A crash leaves a prefix of the batches, which keeps this order. A
-scan resolves references in a snapshot that is as old as its cursor. Pure.
+exactly the bytes that it replaces. An `r` row never changes, and a compaction deletes it only after the `k` row has
+been replaced or deleted (Keyspace.sweep keeps that order). A crash leaves a prefix of the batches, so the order holds
+then too. A scan resolves references in a snapshot that is as old as its cursor. Pure.
 """
 
 from __future__ import annotations

@@ -9,9 +9,9 @@ is durable. A crash loses the memtables and leaves an exact prefix of the writte
 
     write ──▶ memtable ──(full, or begin_flush)──▶ SST file, synced ──▶ MANIFEST, synced        flushed() == mark
 
-begin_flush passes the mark to a thread, which flushes everything written so far and perhaps more. RocksDB releases the
-GIL meanwhile, and returns after the sync. A failed flush is never tried again, because it is unknown what the disk
-holds: `flushed` raises from then on, and the process must end.
+A *mark* is the caller's number for a point in the writes. begin_flush passes it to a thread, which flushes everything
+written so far and perhaps more. RocksDB releases the GIL meanwhile, and returns after the sync. A failed flush is never
+tried again, because it is unknown what the disk holds: `flushed` raises from then on, and the process must end.
 
 MANIFEST lists the store's files, and then each change to them. At every opening, and when it exceeds a limit, RocksDB
 *rolls it over*: it writes and syncs a new one, switches CURRENT by a rename, and deletes the old one. If the list alone
@@ -27,7 +27,8 @@ holds because
     one installed version of the store, also if it is rolled over while the view reads it;
   - the view opens all files of the version at once and keeps them open. Files that the owner deletes afterwards can be
     read until the view is closed, and vanish when its process ends. RocksDB would open a blob file only when it needs
-    it, so a store that has any is viewed through a pinned copy (storage/engine/copies.py);
+    it, so a store that has any is viewed through a *pinned copy*, which keeps its files from vanishing
+    (storage/engine/copies.py);
   - if the owner deletes or writes a file between the reading of CURRENT and the opening, the opening fails and is
     tried again.
 
@@ -76,7 +77,7 @@ T = TypeVar("T")
 READAHEAD_BYTES = 256 << 10
 BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(32 << 20)}
 """The RocksDB options that enable blob files. A blob file is the smallest unit of a garbage collection, so it must fit
-into the disk's reserve."""
+into the space that writes leave free on the disk."""
 COMPRESSION_OPTIONS = {"blob_compression_type": "kLZ4Compression"}
 STOP_POLL_SECONDS = 0.0005
 STOP_RETRY_SECONDS = 0.1

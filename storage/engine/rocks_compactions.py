@@ -176,7 +176,7 @@ class Compactions:
             spare = free_bytes + self.rewriting_bytes() - self._reserve_bytes
             needed = self.table_bytes()
             self._tables_fit = spare >= min(needed, COMPACTION_BYTES)
-            if self._is_short:  # stay short until the tables fit uncompressed, as normal compactions would write them
+            if self._is_short:  # keep compactions small until the tables fit uncompressed, as normal ones write them
                 needed += self.saved_table_bytes()
             is_short |= spare < min(needed, COMPACTION_BYTES)
             is_suspended = is_short and spare < largest_compaction(self._db.live_files(), self._disk.step_bytes)
@@ -260,9 +260,11 @@ class Compactions:
         return self._collection is not None
 
     def _begin_collection(self, data_bytes: int) -> None:
-        """Start a collection if the blob files have too much garbage. If they are far larger than the store's
-        `data_bytes` and the known garbage explain, start to compact all tables instead, which makes RocksDB count the
-        rest."""
+        """Start a collection if the blob files have too much garbage.
+
+        If the values that RocksDB takes for live far exceed the size of the store's data, `data_bytes`, much garbage is
+        not counted yet. Then start to compact all tables instead, which makes RocksDB count it.
+        """
         blobs = self.blob_bytes()
         if not blobs.total:
             return

@@ -57,7 +57,7 @@ class DamagedStore:
 
     Args:
       scratch: an existing directory for temporary files.
-      without: tables to leave out. Unless they are a prefix of `newest_tables`, the rows can be stale.
+      without: tables to leave out. Unless they are the first few of `newest_tables`, the rows can be stale.
     Raises StoreDamaged if no version of the store can be opened. Any method raises OSError for other failures.
     """
 

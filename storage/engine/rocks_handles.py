@@ -8,8 +8,9 @@ So a rocksdict iterator or snapshot is referenced only by a handle. A reader kee
 all that are alive. A reader whose handle was released gets an OSError.
 
 A forward scan *stops* after MARKERS_MAX deletion markers in a row. Its handle then finds the next row with other
-iterators, which avoid the known gaps (storage/engine/gaps.py). They must see the same state, and rocksdict cannot open
-an iterator on a snapshot. So before a write, each open scan gets a *twin* that never stops, and uses only that.
+iterators, which avoid the *gaps*: the ranges that are known to have no rows (storage/engine/gaps.py). These iterators
+must see the same state as the scan, and rocksdict cannot open an iterator on a snapshot. So before a write, each open
+scan gets a *twin*, a second iterator that never stops. From then on, only the twin finds the next row after a stop.
 """
 
 from __future__ import annotations

@@ -7,8 +7,9 @@ valid record is a *witness* that unreadable bytes before its base are damage, an
 Writing:
 
 Records that accumulate while the writer is busy form a *group*, which takes one write and one `fdatasync`. The base of
-each is the end of the previous group. If nothing is waiting after a sync, the writer adds an unsynced mark. Entries
-leave the last 56 bytes of a segment free for a mark and a release, so that a release is possible on a full disk.
+each is the end of the previous group. If nothing is waiting after a sync, the writer adds an unsynced *mark*, an empty
+record that serves as a witness. Entries leave the last 56 bytes of a segment free for a mark and a *release*, the
+record that discards old segments, so that a release is possible on a full disk.
 
 To start a segment, the writer syncs the old one, writes the header into a spare, syncs it, renames it and syncs the
 directory. Only then does it write records. To release segments, it syncs a release record and then recycles or removes
@@ -30,8 +31,9 @@ Why this is safe:
   same base, so none is a witness, and the group is truncated at its first invalid record. It had not been acknowledged.
 - Truncated records never return. Step 2 erases them before anything is appended. Steps 2 and 3 change nothing
   before the end, so they can be repeated after a crash.
-- Stale records in a recycled file are invalid. Their seed has another sequence, and a CRC detects every difference
-  within 32 bits. A client cannot forge a record inside a value, because no response reveals the log ID.
+- Stale records in a recycled file are invalid. A record's checksum is seeded with the log's random ID and the
+  segment's sequence number. That number has changed, and a CRC detects every difference within 32 bits. A client cannot
+  forge a record inside a value, because no response reveals the log ID.
 - A crash while a segment starts leaves either an ignored spare or an empty segment. A crash during recycling leaves
   only released files. A missing segment is detected, because the newest one names the oldest.
 - A full disk is detected when a spare is prepared, and the append is rejected as a whole. The WAL leaves 64 MiB

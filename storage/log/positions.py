@@ -5,7 +5,8 @@
 
 An extent holds the offsets of one segment's current entries, four bytes each. So the index of a log of millions of
 entries takes a few megabytes, and releasing a segment drops one object. Extents ascend both in index and in segment,
-because a cut drops everything above it, and the replacement is always written later. Pure.
+because a *cut* (a truncation of the log) drops everything above it, and the replacement is always written later. A
+*run* is the consecutive entries of one term. A segment's *sequence* is its number. Pure.
 """
 
 from __future__ import annotations

@@ -60,8 +60,9 @@ class ReadableLog:
     def _add(self, number: int, record: segments.Dumped) -> None:
         """Update the stretches with the WAL's record at position `number`.
 
-        An entry extends the last stretch. A header, a cut or a snapshot names the entry after which the log goes on:
-        the last stretch is truncated there if it has that entry, and otherwise a new stretch begins.
+        An entry extends the last stretch. A segment's header, a cut (which truncates the log) or a snapshot names the
+        entry after which the log goes on. The last stretch is truncated there if it has that entry, and otherwise a new
+        stretch begins.
         """
         fields = record.fields
         stretches = self.stretches

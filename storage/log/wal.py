@@ -10,6 +10,9 @@
 The C writer (native/src/wal/wal.h) writes and syncs in its own thread. This module validates appended entries, indexes
 their positions, and reads them back. Only `open`, `read` and `close` wait for the disk.
 
+A *segment* is one file of the log, and a *spare* a preallocated file that will become one. To *release* entries is to
+discard the oldest ones, once the store has their effects.
+
 - The order on disk is the order of the calls. What survives a crash is a prefix, never less than `durable()` has
   reported. Within one call the hard state comes first: entries of a term never survive without the term.
 - An append at or below the last index replaces the tail. A cut record precedes the new entries, so every prefix of the
@@ -482,7 +485,7 @@ class WriteAheadLog:
         free_bytes: int = _free_bytes(writer)
         if not free_bytes and _failed(writer):
             self._raise_error(0)
-        if self._scaled_down:
+        if self._scaled_down:  # TEST_VARIABLE has shrunk the segments, which must not look like a full disk
             return SEGMENT_BYTES  # `append` waits for as many new segments as it needs
         return free_bytes
 

@@ -5,7 +5,7 @@
     member.json.migrating     member.json, while a migration replaces the WAL and the store (driver.py)
 
 The supervisor checks this at every start, so this module loads neither RocksDB nor protobuf. A missing or incomplete
-FORMAT only makes it start the driver, which inspects the store. So the file needs no sync.
+FORMAT only makes it start the *driver*, which inspects the store and runs any migration. So the file needs no sync.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ def claimed_wal_format(wal_dir: Path) -> int | None:
 
 
 def claimed_log_id(wal_dir: Path) -> int | None:
-    """The log ID in the newest segment's header, whose checksum is not verified. None if there is no readable header of
-    the current format."""
+    """The random ID of the member's log, from the newest segment's header, whose checksum is not verified. None if
+    there is no readable header of the current format."""
     head = _newest_header(wal_dir, _LOG_ID.stop)
     if len(head) < _LOG_ID.stop or int.from_bytes(head[_FORMAT], "little") != formats.WAL:
         return None

@@ -10,9 +10,9 @@ HashKV distinguishes a range tombstone from single deletions, and one member may
 migration that another one applies after it. So every proposal gets the mark range_tombstones.ONE_BY_ONE. All members
 add it in the same way, so entries with the same index and term stay equal.
 
-The first pass checks all segments by the rules of docs/internals/formats.md and finds the cuts. The second one yields
-the entries that no later cut has removed. A torn tail is left out, as that release would cut it. One segment is in
-memory at a time, and no file is changed.
+The first pass checks all segments by the rules of docs/internals/formats.md and finds the *cuts*, the records that
+truncate the log. The second one yields the entries that no later cut has removed. A torn tail is left out, as that
+release would cut it. One segment is in memory at a time, and no file is changed.
 """
 
 from __future__ import annotations
@@ -215,6 +215,7 @@ class _Content:
         for candidate in _ANY_TYPE.finditer(self._bytes[end + _TYPE_AT :: _ALIGNMENT]):
             at = end + _ALIGNMENT * candidate.start()
             record = self._read(at)
+            # A record's `base` is the offset up to which its segment was synced when it was written.
             if record is not None and record.base > end:
                 return at
         return 0

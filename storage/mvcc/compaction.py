@@ -7,6 +7,11 @@ changes exactly at C stay, including deletions, because the history is readable 
 Each change has a row in two tables: `r` has the events by revision, and `h` indexes them by key, newest first. Table
 `c` lists the changes that deleted or overwrote a key; such an entry is a *visit* (storage.row_keys).
 
+In the code, a `change` is the key of an `h` row, and `head` is that row's value: the change's size and lease, or empty
+for a deletion. `main` and `sub` are a revision and a sub-revision. A visit's `age` is the number of revisions since the
+key's previous change: negative for a deletion, and 0 if unknown. A `Sweep` is the position: the sweep is complete up to
+revision `done`, and works towards `target`. Its `range_cursor` is set while it is inside a range tombstone.
+
 Unless most rows are obsolete (storage.mvcc.dense_sweep), the sweep does not visit all keys, only the changes since the
 last completed sweep that deleted or overwrote a key:
 
@@ -20,10 +25,11 @@ neither can appear in a read or an event at C or later. The sweep starts at revi
 were kept only for being exactly at the previous compaction revision can now be deleted. The result therefore depends
 only on C, not on step sizes, earlier compactions or crashes, and replicas agree byte for byte.
 
-A range tombstone (storage.mvcc.range_tombstones) has no entry in `c`, but a list of the changes that it has ended
-(storage.mvcc.deleted_keys). The tombstones up to the target are processed first: each listed change is deleted with all
-older changes of its key. If a tombstone is exactly at the target, its events are still readable, so the listed changes
-stay, without their values, until the next compaction.
+A *range tombstone* is one change that deletes many keys (storage.mvcc.range_tombstones). It has no entry in `c`, but a
+list of the changes that it has *ended*: the last one of each of those keys (storage.mvcc.deleted_keys). The tombstones
+up to the target are processed first: each listed change is deleted with all older changes of its key. If a tombstone is
+exactly at the target, its events are still readable, so the listed changes stay, without their values, until the next
+compaction.
 
 Every state between two steps is correct for every reader, because of one invariant: a change is deleted only after, or
 together with, all older changes of its key. A historical read uses the newest change that it finds, so without the
@@ -163,7 +169,7 @@ def _sweep_tombstone(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Seq
     deleted. After the last of them, delete the tombstone too, unless it is exactly at the target, and move on. The list
     of its deleted keys must be complete."""
     (tombstone,) = [stored for stored in tombstones if (stored.main, stored.sub) == (sweep.main, sweep.sub)]
-    if sweep.older:
+    if sweep.older:  # the previous step has ended among the changes of one key
         return _free_oldest(engine, batch, sweep, 0)
     if tombstone.main < sweep.target:
         step = _free_ended(engine, batch, sweep, tombstone)

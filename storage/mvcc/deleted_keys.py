@@ -6,8 +6,9 @@
 A *range tombstone* is a deletion of many keys that is stored as one change. An `h` key names one change of a user key:
 the escaped key, followed by the change's *position*, which is its revision and sub-revision (storage.row_keys).
 
-Events, backups, cleaning, the sweep and its forecast read the list, so their cost does not depend on the other keys
-that the range has had. Until a list is complete, its events come from the history (storage.mvcc.history.deleted_by).
+Watch events, backups, the background deletion of obsolete rows (cleaning, and the *sweep* after a compaction) and the
+sweep's forecast read the list. So their cost does not depend on the other keys that the range has had. Until a list is
+complete, its events come from the history (storage.mvcc.history.deleted_by).
 
 A long key is listed by its beginning and its position, and looked up in `h`. A copy of it could use up the space of a
 full disk, on which deleting is the remedy.
@@ -137,6 +138,7 @@ def steps(tombstone: RangeTombstone, entries: Entries) -> Iterator[tuple[Batch, 
     size = 0
     read = 0
     for entry in entries:
+        # None stands for a row that was read and skipped, which still counts as work.
         if entry is not None:
             block.append(_packed(entry[0]))
             read += len(entry[0])

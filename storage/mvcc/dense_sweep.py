@@ -2,6 +2,7 @@
 
 A *sweep* deletes the changes that a compaction to a *target* revision has made unreadable. Table `h` has a row for each
 change, by key and newest first. Table `c` lists the changes that deleted or overwrote a key (storage.row_keys).
+A `Sweep` is the position: the sweep is complete up to revision `done`, and works towards `target`.
 
 storage.mvcc.compaction looks up every replaced change, and deletes `h` rows in the random order of the writes. If most
 rows must go, reading all of them in order costs less than half as much. The result is the same: a change below the
@@ -36,7 +37,8 @@ def is_worthwhile(
 ) -> bool:
     """Whether the dense pass can begin now, and is likely to be cheaper than the ordinary sweep. A wrong estimate only
     costs time."""
-    # The pass can only replace a sweep that is still before its first `c` row.
+    # The pass can only replace a sweep that is still before its first `c` row. `uncovered` lists keys whose changes an
+    # earlier release has deleted out of order (compaction.uncovered).
     if sweep != Sweep(sweep.done, sweep.target, sweep.done) or tombstones.uncovered:
         return False
     # The dense pass ignores range tombstones, and would delete changes that the sweep of one still needs.
@@ -88,7 +90,7 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
     changes_max = max(1, int(share * compaction.STEP_CHANGES))
     if sweep.key_cursor == row_keys.HISTORY_END:
         return _delete_visits(engine, batch, sweep)
-    if sweep.older:
+    if sweep.older:  # the previous step has ended among the changes of one key
         return _delete_oldest(engine, batch, sweep, changes_max)
     # Positions in `h` are inverted: `position >= upto` means at or below the target, and `>= below` means below it.
     upto = row_keys.history_bound(sweep.target)

@@ -1,4 +1,4 @@
-"""Lets the scans of one WriteTxn skip the rows of ended leases.
+"""Lets the scans of one write transaction (WriteTxn) skip the rows of ended leases.
 
 A `k` row holds a key's latest value. When a lease with very many keys ends, their `k` rows count as deleted (*ended*),
 but stay until storage.state.cleaning deletes them. Members clean at different times, so these rows cannot count towards

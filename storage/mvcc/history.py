@@ -3,6 +3,9 @@
     h  key1 ~9   key1 ~4   key2 ~7 ...      one seek finds key1 as of revision 6: its entry ~4
     r  4.0   7.0   9.0 ...                  one scan gives all changes from 4 on, in order
 
+Table `h` indexes the changes by key, newest first (~9 is revision 9). The value of an `h` row, its `head`, is empty for
+a deletion. Table `r` has the changes themselves, by revision and sub-revision (storage.row_keys).
+
 A *range tombstone* is a deletion of many keys that is stored as one change. It has no `h` rows, so reads must check
 whether one hides a row (storage.mvcc.range_tombstones). A *handle* is what a lookup returns in place of a KeyValue, so
 that values are loaded only when needed.
@@ -137,6 +140,8 @@ class HistoricalState:
         return self._newest(self._engine.rows(low, high), lease, survivors)
 
     def _ended(self, change: bytes, head: bytes) -> bool:
+        """Whether the put with the `h` key `change` is hidden: a range tombstone has deleted it, or it is an obsolete
+        row that an earlier release's unfinished compaction has left."""
         return is_uncovered(self._uncovered, change) or self._coverage.ended(change, head)
 
     def _newest(self, entries: Rows, lease: int, survivors: Survivors | None) -> Entries:

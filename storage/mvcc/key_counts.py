@@ -12,9 +12,9 @@ of a revision. At startup the leaves are loaded from it, and later changes are r
 
 Why a crash is harmless: a checkpoint is written after the revision that it describes, and the engine loses only its
 newest batches. Any checkpoint that is found therefore describes a past revision of this store correctly, however old it
-is. It is ignored if the history since then is compacted or very long. In that case, and after a range tombstone, the
-keys are recounted, a few thousand per step. For a range that the recount has not reached, `count` returns None and the
-caller scans the keys. Pure.
+is. It is ignored if the history since then is compacted or very long. In that case, and after a range tombstone (a mass
+deletion that is stored as one change), the keys are recounted, a few thousand per step. For a range that the recount
+has not reached, `count` returns None and the caller scans the keys. Pure.
 """
 
 from __future__ import annotations

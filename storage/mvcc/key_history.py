@@ -56,8 +56,10 @@ def _changes(
     covering = [
         stored for stored in tombstones.all[: tombstones.count_upto(revision)] if stored.low <= start < stored.high
     ]
-    oldest = revision + 1  # the revision of the last version
+    oldest = revision + 1  # the revision of the version that was yielded last
     for row, head in engine.scan(row_keys.history_key(key, revision, row_keys.SUB_MAX), row_keys.history_end(key)):
+        # `head` is the row's value, which is empty for a deletion. An earlier release's unfinished sweep can leave
+        # obsolete rows, and the key's history ends at the first of them.
         if is_uncovered(tombstones.uncovered, row):
             return
         main, sub = row_keys.history_position(row)

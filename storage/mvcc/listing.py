@@ -21,8 +21,8 @@ def page(
     engine: Engine, ending: dict[int, int], ranges: Sequence[KeyRange], depth: int, separator: bytes
 ) -> pb.ListResponse:
     """One page of the key and folder names in `ranges`, which are sorted and disjoint. `depth` is the length of the
-    listed prefix. The keys of the ended leases in `ending` are left out. The response has a cursor if the page ends
-    early."""
+    listed prefix. `ending` maps each ended lease whose keys are still stored to the revision that ended it, and those
+    keys are left out. The response has a cursor if the page ends early."""
     response = pb.ListResponse()
     rows = LatestState(engine, {})  # includes the keys of ended leases, since a page can end among them
     cost = 0

@@ -34,7 +34,8 @@ def _revision(item: tuple[int, int]) -> int:
 
 def _replaced(engine: Engine, first: int, last: int) -> Sizes:
     """The sizes that overwrites and deletions of single keys have made obsolete. The `c` rows (storage.row_keys) list
-    these changes."""
+    these changes, each with an *age*: the number of revisions since the key's previous change. The age is negative for
+    a deletion, and 0 if it is unknown."""
     for _, packed in engine.scan(row_keys.visits_key(first, 0), row_keys.VISITS_END):
         visits = row_keys.visits_in(packed)
         heads = engine.get_many([row_keys.replaced(visit) for visit in visits])
@@ -49,7 +50,7 @@ def _replaced(engine: Engine, first: int, last: int) -> Sizes:
                 size = 0 if older is None else row_keys.size_in_history(older[1])
             else:
                 size = row_keys.size_in_history(head)
-            # A deletion's own row is freed too. Without an age, only its empty `h` row reveals a deletion.
+            # A deletion's own row is freed too. Without an age, only its empty row in the history index reveals it.
             is_deletion = age < 0 or (not age and engine.get(change) == b"")
             yield revision, size + row_keys.CHANGE_BYTES * is_deletion
 

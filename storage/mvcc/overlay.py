@@ -150,6 +150,7 @@ class Overlay:
         """The pairs of `kvs` that override the stored rows in [start, end). Without `brief`, cached briefs are left
         out, so that the stored rows supply the whole KeyValues."""
         over = self.changed(start, end)
+        # `place_of` is not empty only for a brief.
         return over if brief else [pair for pair in over if pair[1] is None or not key_values.place_of(pair[1])]
 
     def count(self, start: bytes, end: bytes | None) -> int | None:

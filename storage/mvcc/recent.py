@@ -5,7 +5,9 @@
 
 Such a read visits no key that was already deleted at its revision, and no old version. The pages of a list are such
 reads. The newest creations and deletions are in memory, up to a fixed size. An older revision, one before the start
-of the process, and a range that a later range tombstone overlaps are read from the history alone. Pure.
+of the process, and a range that a later range tombstone overlaps are read from the history alone.
+
+A *range tombstone* is a deletion of many keys that is stored as one change, so its keys are not logged here. Pure.
 """
 
 from __future__ import annotations
@@ -150,6 +152,8 @@ class RecentState(HistoricalState):
         wanted = row_keys.history_key(key, self._revision, self._sub)
         history.seek(wanted)
         for change, head in history:
+            # The row must be of this key (its last 12 bytes are the revision and sub-revision). It must not be a
+            # deletion, whose `head` is empty, nor be hidden by a range tombstone.
             if change[:-12] == wanted[:-12] and head and not (self._hides and self._ended(change, head)):
                 return change, row_keys.revision_key_of(change)
             break

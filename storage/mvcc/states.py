@@ -3,7 +3,7 @@ keys in batches, and the latest committed state.
 
 A lookup returns a *handle*, which `State.load` turns into the KeyValue, so that values are read only when needed. A
 *brief* is a large KeyValue without its value (storage.key_values). A `k` row holds a key's latest KeyValue
-(storage.row_keys). Pure.
+(storage.row_keys). A row is *skipped* if a scan visits it but it gives no key, as when its lease has ended. Pure.
 """
 
 from __future__ import annotations
@@ -196,7 +196,7 @@ class LatestState:
         self._engine = engine
         self._ending = ending
         self._key_counts = key_counts
-        self._targets: references.Lookup | None = None  # as of the first call that can return a brief
+        self._targets: references.Lookup | None = None  # finds the values of briefs, as of the first such read
 
     def get(self, key: bytes) -> bytes | None:
         kv = self._engine.get(b"k" + key)
@@ -245,7 +245,8 @@ class LatestState:
 
     def tail_start(self, start: bytes, end: bytes | None, count: int) -> bytes:
         """A key from which a scan finds the last `count` keys of [start, end): one such that [key, end) has more than
-        `count` keys, or else `start`. Call it only if the method `count` does not return None for the range."""
+        `count` keys. If the key counts show none, the result is `start`. Call it only if the method `count` does not
+        return None for the range."""
         assert self._key_counts is not None
         return self._key_counts.tail_start(start, end, count)
 

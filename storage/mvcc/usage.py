@@ -3,7 +3,9 @@
 Only `h` rows are read, which list each key's changes, newest first (storage.row_keys). Each has the size of its change,
 as store_state.State.size counts it. A key's first row is *live* unless the key is deleted. All other rows are
 *history*, including the compacted ones that have not been freed yet. So all rows together, plus CHANGE_BYTES for each
-range tombstone, add up to State.size.
+range tombstone (one change that deletes many keys), add up to State.size.
+
+An `h` row's key ends with the 12 bytes of its *position*: the change's revision and sub-revision.
 
 A page can end among the rows of one key. The cursor is the position of the next row, or zeros to begin with the key's
 newest row, followed by the key. Pure.
@@ -45,7 +47,10 @@ def page(
     largest: int,
 ) -> pb.UsageResponse:
     """One page of space usage in `ranges`, which are sorted and disjoint, from `cursor` on. It has the sums for each
-    key or folder directly below the parent, whose name is `depth` bytes long, and the page's `largest` biggest keys."""
+    key or folder directly below the parent, whose name is `depth` bytes long.
+
+    If `largest` is positive, the response also lists that many of the page's biggest keys, and its first and last key.
+    """
     keys, following = _measure(engine, tombstones, ranges, cursor)
     response = pb.UsageResponse(cursor=following)
     for total in _children(keys, depth, separator):
@@ -92,8 +97,8 @@ def _measure(
                 owner = row[:-12]
                 total = _Sum(row_keys.history_user_key(row))
                 keys.append(total)
-                # A key's newest row is live unless it is a deletion (an empty `head`), is already obsolete, or a range
-                # tombstone has deleted it.
+                # A key's newest row is live unless it is a deletion (an empty `head`), an unfinished compaction has
+                # already removed a newer change (`uncovered`), or a range tombstone has deleted the key.
                 if head and not (uncovered and is_uncovered(uncovered, row)) and not coverage.ended(row, head):
                     total.keys = 1
                     total.live = size

@@ -87,7 +87,7 @@ def normalize(kind: Any, payload: bytes, keep_unknown: bool = False) -> bytes:
     `payload` itself if it has that form. Raises Malformed.
 
     `keep_unknown` retains fields with unknown numbers, also in their shortest form. Applying an entry needs that,
-    because members store some messages whole, such as a publication with the fields of a later release.
+    because members store some messages whole, such as a member's published attributes with fields of a later release.
     """
     fields = _fields_of(kind.DESCRIPTOR)
     values: dict[int, Any] = {}

@@ -61,6 +61,7 @@ class Salvage:
     def __init__(self, store: Path, wal: Path, scratch: Path, applied: int) -> None:
         self._scratch = scratch
         self._log = ReadableLog(wal)
+        # A member that has found its store damaged may have set it aside, and may have left a note about it.
         self._stores = [path for path in (store, damage.aside(store)) if is_dir(path)]
         notes = [note for note in map(damage.read_note, self._stores) if note]
         # The newest entry that is known to have existed. A result that ends before it has lost entries.

@@ -11,7 +11,8 @@ If users, leases, sessions or the record of applied proposals are incomplete, an
 skipped. From then on the replay is *blind*: nothing is applied, and all requests are undecided.
 
 A key is *unknown* if not even its existence is known (storage/salvage/losses.py). A request is *undecided* if its
-outcome depends on lost data.
+outcome depends on lost data. A *valueless* key exists, but its value is unreadable. An *inexact* key has an unknown
+version and create revision. Revisions after `losses.exact_until` may have had other numbers in the original store.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class EntryReplay:
         keyspace = self._keyspace
         losses = self._losses
         requests = [] if entry.kind == EntryKind.CONFIG else list(_requests(entry.data))
-        if entry.index in losses.uncommitted:
+        if entry.index in losses.uncommitted:  # the cluster may have discarded this entry
             for request in requests:
                 for keys in _written(request):
                     losses.unconfirmed.add(keys)

@@ -109,7 +109,7 @@ class _Keys:
         self._source = source
         self._losses = losses
         self._granted = leases.Leases(target).granted
-        self.rows = ChangeRows(target, 1 << 63)  # no change replaces another
+        self.rows = ChangeRows(target, 1 << 63)  # each key is copied once, so no change replaces another
         self.revision = 1
         self._tombstones: list[RangeTombstone] = []
         self._has_all_tombstones = True
@@ -118,6 +118,7 @@ class _Keys:
                 self._has_all_tombstones = False
             else:
                 self._tombstones.append(tombstone_of(row[1][1:], row_keys.revision_position(row[0])[1]))
+        # The revision at which a range tombstone has deleted a lease's keys, by lease.
         self._ending = {tombstone.lease: tombstone.main for tombstone in self._tombstones if tombstone.lease}
 
     def copy(self) -> None:
@@ -246,7 +247,7 @@ class _Keys:
         ):
             self._losses.unknown.add(only(kv.key))
             return False
-        # A `k` row does not have the sub-revision. It only has to be unique.
+        # A `k` row lacks the sub-revision. Any unique number will do, so the count of copied rows is used.
         self.rows.put(kv.mod_revision, self.rows.count, kv.key, stored, kv.lease, kv.version)
         if self.rows.full:
             self.rows.write()

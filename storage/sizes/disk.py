@@ -11,7 +11,7 @@ segments only after one, and deleted data is freed only after one.
     level 0 + reserve_bytes               automatic compactions pause
     the snapshot + transfer_free_bytes    a snapshot is refused
     SEGMENT_BYTES + reserve_bytes         the WAL only reuses its segments
-    rewrite_bytes() + reserve_bytes       an alarm; writes are refused unless the others serve
+    rewrite_bytes() + reserve_bytes       an alarm; writes are refused unless other members serve
     reserve_bytes                         a sweep gets the reserve file
     flush_free_bytes                      no flush begins; clients leave before one is needed
 
@@ -66,7 +66,7 @@ VOTES_BYTES: Final = 256 << 10
 Without it the member could not vote or campaign."""
 
 assert REWRITE_BYTES_MAX > COMPACTION_BYTES
-# On a large disk that is not full, a spare is ready while 7/16 of the current segment are still free.
+# On a large disk that is not full, the WAL's next segment is ready while 7/16 of the current one are still free.
 assert SEGMENT_BYTES * 7 // 16 > RELEASE_BYTES > POSTPONED_SPARE_BYTES > HANDOVER_BYTES
 assert HANDOVER_BYTES > WAL_RESERVE_BYTES + VOTES_BYTES
 

@@ -14,7 +14,10 @@ from storage.sizes.memory import SIZES
 
 
 def disk_sizes(directory: str | Path) -> DiskSizes:
-    """The reserves for the file system of `directory`, which need not exist yet. Call it after SIZES is set."""
+    """The reserves for the file system of `directory`, which need not exist yet.
+
+    Call it after the memory limit has been stored in `SIZES.limit`.
+    """
     total = total_bytes(directory)
     if is_in_memory(directory):
         usable = max(SIZES.limit, DISK_BYTES_MIN)  # below that, the warning about the memory applies

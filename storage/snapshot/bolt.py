@@ -5,8 +5,8 @@
     page 3 ..   per bucket: leaves in key order, and each branch after its children
     last        the root: a leaf that maps each bucket's name to the page of its tree
 
-A page is 4096 bytes, or a multiple of that. A leaf grows until little of it is padding: with one element in each,
-values of 4 KB would take 8 KB.
+A page is 4096 bytes, or a multiple of that. A leaf grows until little of it is padding. If each leaf had only one
+element, values of 4 KB would take 8 KB.
 
 Entries come in key order, so a tree is built bottom up. Each full page is yielded at once, so memory holds one page for
 each level. The metas come first in the file and point to the root, so there are two passes: `plan` only counts the

@@ -1,4 +1,4 @@
-"""Writes the rows of changes that have already happened elsewhere, for a restore. It never reads the engine.
+"""Writes the rows of changes that have already happened elsewhere, for a restore.
 
 A put or a deletion gets the same rows as in the original store (storage.row_keys): an `r` row with the change, an `h`
 row that indexes it by key, and a `k` row with the key's latest state.
@@ -33,7 +33,7 @@ class ChangeRows:
         self._newest_format = newest_format
         self._batch = Batch()
         self._visits: list[row_keys.Visit] = []
-        self._ending: dict[int, int] = {}
+        self._ending: dict[int, int] = {}  # the revision of each range tombstone that has ended a lease, by lease
         self.count = 0
         self.size = 0
         """The logical size of the changes so far in bytes, as the quota counts it (store_state.State.size)."""

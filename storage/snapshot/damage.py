@@ -8,7 +8,7 @@ RocksDB mistakes a truncated MANIFEST for one that a crash has torn: it opens an
 the newer tables. `verify` prevents that with a read-only view. A note is written after the flush that it records, so an
 old or lost note only weakens the check, and it needs no sync.
 
-A report needs no sync either: without it, the damage is found again. `set_aside` and `put_back` each commit by one
+DAMAGED needs no sync either: without it, the damage is found again. `set_aside` and `put_back` each commit by one
 rename, so after a crash the damaged store is complete under one of its two names.
 """
 
@@ -132,9 +132,9 @@ def set_aside(store: Path) -> None:
     is kept, and the present store is deleted.
     """
     (store / "REPLAYED").touch()  # if a crash loses this, the store is put back and set aside again
-    replacement.remove_old(store)  # `recover` would put it in the place of a missing store
+    replacement.remove_old(store)  # otherwise replacement.recover would put store.old in the missing store's place
     shutil.rmtree(auxiliary(store, "next"), ignore_errors=True)  # it has links to the damaged tables
-    if store_dir.is_anchored(store):
+    if store_dir.is_anchored(store):  # a link or a mount point, which cannot be renamed
         _set_files_aside(store)
         return
     if exists(aside(store)):  # this store is its unfinished replacement, so the earlier one has more data
@@ -163,7 +163,7 @@ def put_back(store: Path) -> bool:
         return False
     if not reported(kept):
         report(kept, StoreDamaged("an earlier release has found damage; its log names the file"))
-    if store_dir.is_anchored(store):
+    if store_dir.is_anchored(store):  # a link or a mount point, which cannot be renamed
         store_dir.replace_files(store, kept)
     else:
         _remove(store)

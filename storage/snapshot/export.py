@@ -16,7 +16,10 @@ no such revision. etcd and earlier releases ignore it.
 
 The SHA-256 of the database follows the database, and the tools check it. Revisions, versions, leases and the history
 that isn't compacted are the same in the file as in the store. The store is read twice, the first time to find the size,
-and must not change meanwhile. Pure.
+and must not change meanwhile.
+
+The letters on the left are the store's tables (storage/row_keys.py). A *range tombstone* is a single stored change that
+deletes many keys. Pure.
 """
 
 from __future__ import annotations

@@ -29,7 +29,8 @@ def replace_all(engine: Engine, salt: bytes) -> None:
     """Give every lease a new ID, derived from its old one and `salt`, and move its keys to it.
     Raises the engine's errors."""
     keyspace = Keyspace(engine)
-    while keyspace.tombstones.unclean:  # the lease index has stale entries until then
+    # Finish the cleanup after mass deletions (range tombstones). Until then, the lease index lists deleted keys.
+    while keyspace.tombstones.unclean:
         keyspace.sweep()
     # A new ID must not be 0 (no lease), an existing one, or one that a range tombstone names.
     taken = {0, *keyspace.leases.granted, *(tombstone.lease for tombstone in keyspace.tombstones.all)}

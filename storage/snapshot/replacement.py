@@ -4,8 +4,9 @@
 
 `Incoming` writes the stream of storage/snapshot/checkpoint.py to disk. A file counts as received when its checksum
 matches and it is synced; it is then named NAME.TAG. So an interrupted transfer resumes with the files that are missing.
-Files that this member's own store has in common with the source are linked, not sent. store.ready appears by one
-rename, after RocksDB has opened the copy and everything is synced. Its file CONTENTS records its applied index.
+The *tag* identifies a data file's content (storage/snapshot/tags.py), and NAME.TAG is its *label*. Files that this
+member's own store has in common with the source are linked, not sent. store.ready appears by one rename, after RocksDB
+has opened the copy and everything is synced. Its file CONTENTS records its applied index.
 
 `install` puts it in place of the store. The log must begin at that entry by then, durably: the store must never be
 ahead of the log. There are two renames, each durable before the next. After a crash between any two steps there is

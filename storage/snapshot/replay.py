@@ -2,6 +2,9 @@
 
     restore.restore ──▶ Replay.apply for each Change of the change feed ──▶ Replay.finish
 
+The *change feed* is what a continuous backup reads from a cluster. A *range tombstone* deletes many keys as one change.
+To *sweep* is to delete the rows of compacted history.
+
 The changes are effects, not requests: each revision's events as the original stored them, range tombstones included.
 They get the same positions here, so HashKV is the same. Compacted history is swept along the way, so the store stays
 near the size of the original however many changes there are.
@@ -46,13 +49,13 @@ class Replay:
         self.revision = keyspace.revision
         self.compacted = keyspace.compacted
         self._swept = keyspace.swept
-        self._hashable = keyspace.compacted
+        self._hashable = keyspace.compacted  # the oldest compaction revision for which HashKV can still be computed
         self._granted = keyspace.leases.granted
         self._remaining = keyspace.leases.remaining
         self._rows = ChangeRows(engine, 0, newest_format)
         self._rows.size = self._size_after_sweep = keyspace.state.size
         self._rows.format = keyspace.state.format
-        self._sub = 0
+        self._sub = 0  # the sub-revision of the next event of `revision`
 
     def apply(self, change: pb.Change) -> None:
         for event in change.events:
@@ -142,7 +145,7 @@ class Replay:
 
         `bump` is added to the revision. With `mark_compacted`, the store counts as compacted at the resulting revision.
         """
-        self._sweep()  # or the history could exceed a quota that the original has never reached
+        self._sweep()  # otherwise the history could exceed a quota that the original has never reached
         self._write_leases()
         self._write_state(restore.bumped(self._state(), bump, mark_compacted))
         return restore.Found(self.revision + bump, self._restored.changes + self._rows.count, len(self._granted))

@@ -8,6 +8,9 @@
     buckets auth, authUsers, authRoles                           ──▶ a  users, roles and permissions, as they are
     the rest       the old cluster's members and its log position, which the new cluster does not need
 
+The letters on the right are the store's tables (storage/row_keys.py). A *range tombstone* deletes many keys as one
+change. The bucket `key` has etcd's single deletions in its place, and kvorum_deletions has the original.
+
 Revisions, versions, leases, the history since the compaction and HashKV are the same as in the original. An alarm keeps
 the id of the member that raised it, as after `etcdutl snapshot restore`, and stays active until an operator disarms it.
 
@@ -116,7 +119,8 @@ def _changes(
 ) -> int:
     """Write the changes in the snapshot's bucket `key` to `rows`. Returns the newest revision."""
     ended = {pb.Event.FromString(event).kv.lease for _, event in snapshot.entries(DELETIONS)}
-    known_leases = granted | ended  # the history names only these leases
+    # The history records a put's lease only if that lease still exists, or a stored deletion names it.
+    known_leases = granted | ended
     # The next revision with a range tombstone is kept at hand with its stored deletions. It is -1 if none is left.
     stored_deletions = _stored_deletions(snapshot, compacted)
     tombstone_revision, deletions = next(stored_deletions, (-1, {}))

@@ -2,7 +2,7 @@
 
 A table's tag is a checksum of its size and last 4 KiB, where RocksDB writes the random id of the session that made it.
 A blob file has no such id, and members write different files with the same number, size and end. So its tag also covers
-its inode and modification time. A copy has others, so a member that receives blob files records their tags:
+its inode and modification time. Those differ in a copy, so a member that receives blob files records their tags:
 
     store/ORIGINS    JSON: {name: [the tag that this copy would have, the tag of the original], ...}
 

@@ -29,6 +29,8 @@ deactivates those that have a QuotaExcess. An operator who activates such an ala
 deactivation that is already in flight then has no effect. Earlier releases ignore the field, so this condition applies
 only to alarms that were raised after all members had been upgraded (`QuotaExcess.agreed`).
 
+A QuotaExcess is a message with the member's quota and the size of the write that did not fit.
+
 `Alarms` holds the state of the last commit, and `Changes` that of an open WriteTxn. Pure.
 """
 

@@ -4,12 +4,13 @@
     put, delete, end_lease ─▶ overlay, batch (what commit writes), changes (what commit returns)
 
 All changes of one record share the next revision; `revision` advances when the record ends. A deletion of very many
-keys or bytes is stored as a single change (storage/mvcc/range_tombstones.py). This is the general path. The fast path
-(storage.state.fast_writes) writes the same bytes.
+keys or bytes is stored as a single change, a *range tombstone* (storage/mvcc/range_tombstones.py). This is the general
+path. The fast path (storage.state.fast_writes) writes the same bytes.
 
 A *record* is one request in a log entry. A *brief* is a large KeyValue without its value (storage.key_values). The
 *lease index* lists the keys of each lease. After a range tombstone it has stale entries, until storage.state.cleaning
-deletes them in the background.
+deletes them in the background. A request's *cost* measures the stored data that it touches, and is limited
+(storage.mvcc.limits). *Steps* are a generator that builds a large response in slices, after the commit.
 
 Most operations on a single key need only its metadata, which the key cache holds. Stored values are processed one at a
 time. They are retained only for a response (bounded by storage.mvcc.limits) and for watchers
@@ -164,7 +165,7 @@ class Changes:
         principal = self.principal
         if principal is None:
             raise errors.UserEmpty
-        if principal.node:
+        if principal.node:  # a request of the node itself, not of a client
             return NODE
         if principal.auth_revision < self.auth.revision:
             raise errors.AuthOldRevision
@@ -490,7 +491,7 @@ class Changes:
             prev = b"" if prevs is None else prevs[count]
             changes.append(Change(main, event, prev))
             count += 1
-        if count == 1:  # locks and leader keys are soon created again
+        if count == 1:  # cache the key as absent: locks and leader keys are soon created again
             self.cache.set(keys[0], 0, 0, 0)
             self.overlay.set(keys[0], None)
         else:

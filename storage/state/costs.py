@@ -3,9 +3,10 @@
 Every operation is measured against the state before the request. Reads also count the request's earlier puts. The
 result is therefore an upper bound, and a rejected request has changed nothing. No large value is read.
 
-A response has the number of all keys in its range. Before feature level 4, a range therefore examined all of them. Now
-a key that is only *counted* costs little, whatever its value: all keys of a count, and those after the limit of a range
-in key order. The number comes from the key counts if this member has them, and otherwise from a scan. Pure.
+A response has the number of all keys in its range. In log entries below feature level 4 (RESULT_COSTS), a range
+therefore examines all of them. From that level on, a key that is only *counted* costs little, whatever its value: all
+keys of a count, and those after the limit of a range in key order. The number comes from the key counts if this member
+has them, and otherwise from a scan. Pure.
 """
 
 from __future__ import annotations
@@ -94,7 +95,7 @@ class Estimate:
         revision must be readable."""
         store = self._store
         key = request.key
-        if request.is_plain:
+        if request.is_plain:  # the latest KeyValue of one key, without options
             stored = store.meta(key).size
             written = self._written.get(key, 0)
             self._cost.examine(stored, limits.KEY_BYTES + written)

@@ -5,7 +5,10 @@
 The fast path covers plain puts (native/src/fast_path/scanner.h) of cached keys without a lease. It rejects nothing, and
 produces the same rows, costs and responses as the general path (storage.state.writes), so it does not matter which path
 a member's cache selects. tests/storage/requests/test_parsers.py compares the two. Throughout, `at` is the index of a
-record in the scanner's array (native.offsets). Pure.
+record in the scanner's array (native.offsets).
+
+The *overlay* has the KeyValues that were loaded or written, in front of the stored ones. A `k` key names the row with a
+user key's latest KeyValue, and an `h` key one change of that user key (storage.row_keys). Pure.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Two checksums of a store, which show whether members hold the same data (etcd's Maintenance.HashKV and Hash).
 
     HashKV at revision R   covers   the keys as of the compaction revision C, and every change from C + 1 to R
-    Hash                   crc of   all rows in the engine as they are, except the local ones (FF)
+    Hash                   crc of   all rows in the engine as they are, except the local ones (first byte FF)
 
 HashKV depends only on (C, R) and the log, not on how far a member has swept or on what it has applied after R. Members
 that report the same `compact_revision` and `hash_revision` must therefore report the same `hash`, or one of them is
@@ -15,9 +15,12 @@ A sum has no order, so a store that has *swept* (deleted the rows of compacted r
 same bits, which can cancel in a sum. Before that level, HashKV is the *ordered* hash of the earlier releases: one CRC
 of the keys in their order, and then of the changes.
 
-Both run in slices (storage.mvcc.reads). A compaction between slices deletes what HashKV is reading, so HashKV restarts
-from the new compaction revision, and the result always belongs to a single (C, R). The sum uses CRC-32C, and the
-other checksums zlib's CRC-32. They detect faults, not tampering.
+The checksums are computed by generators. They yield between *slices* of their work, whenever their `meter` has been
+charged enough (storage.mvcc.reads).
+
+A compaction between slices deletes what HashKV is reading, so HashKV restarts from the new compaction revision, and the
+result always belongs to a single (C, R). The sum uses CRC-32C, and the other checksums zlib's CRC-32. They detect
+faults, not tampering.
 
 Reads of the latest state use different rows than HashKV. `state_hashes` covers those rows for the corruption check
 (cluster/apply/corruption.py). Its result depends on the applied index, but not on background work. Pure.
@@ -285,7 +288,7 @@ def _of_values(engine: Engine, tombstones: RangeTombstones, revision: int, meter
 
 
 def _loaded(past: HistoricalState, handles: list[bytes], crc: int) -> tuple[int, int]:
-    """Extend the crc with the KeyValues of these handles. Also returns their total size."""
+    """Load the KeyValues from the rows that `handles` name. Returns `crc` extended by them, and their total size."""
     size = 0
     for kv in past.load(handles):
         crc = crc32(protobuf.field(_KEY_MARK, kv), crc)

@@ -4,7 +4,8 @@
     m | journal         -> JournalState
 
 A row's offset is the size of all earlier rows, so the journal is trimmed to BYTES_MAX without reading it. A put adds
-nothing, apart from a time every times.STEP_MS.
+nothing, apart from a time every times.STEP_MS. Each time is also stored as a *mark*, which maps revisions to times.
+The marks are kept in ring buffers, whose state is `Rings` (storage.state.times).
 
 A *history* is an unbroken journal. It begins with the first entry that has a time (storage.proposal_format), and
 members add times only once all of them keep a journal. Its ID is a hash of that entry's origin and time, so every

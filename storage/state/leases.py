@@ -11,8 +11,9 @@ recognised and ignored. Each decision names a log index and applies only to leas
 cannot end a later lease with the same id.
 
 A key belongs only to the lease that its KeyValue names. The index stores the inverse relation. Both are written in one
-batch, so a crash cannot separate them. Only after a range tombstone do stale entries stay in the index for a while
-(storage/state/cleaning.py). Until they are cleaned, the KeyValue is authoritative.
+batch, so a crash cannot separate them. Only after a *mass deletion*, which is stored as one range tombstone, do stale
+entries stay in the index for a while (storage/state/cleaning.py). Until they are cleaned, the KeyValue is
+authoritative.
 
 Memory holds each lease's TTL (about 100 bytes with dict overhead), loaded at startup; its keys are only on disk. For a
 lease granted since startup, memory also records that it has never had a key (40 more bytes). That matters because the

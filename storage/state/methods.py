@@ -226,7 +226,7 @@ def _decode(method: int, payload: bytes, max_txn_ops: int | None) -> Op:
 def accept(method: int, payload: bytes, limits: Limits, strict: bool = False) -> tuple[Path, bytes, object]:
     """Validate a client's request against this member's limits. Returns its path, the payload to propose or to
     read, which is `payload` itself unless its encoding is unusual, and the parsed request of a write.
-    `strict` also rejects the transactions in which members below feature level 4 find a duplicate key.
+    `strict` also rejects the transactions in which older releases (below feature level 4) find a duplicate key.
 
     Raises the client's error: Malformed (also for messages nested deeper than normalizer.DEPTH_MAX), EmptyKey,
     KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,

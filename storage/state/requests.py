@@ -133,8 +133,8 @@ def validate_publish(request: pb.MemberPublish) -> None:
 
 def check_duplicates(txn: Txn, strict: bool = False) -> None:
     """Raise DuplicateKey if a branch of the transaction would put a key twice, or both put and delete it (`_claims` has
-    the exceptions). `strict` selects the rule of members below feature level 4, which also reject a nested put whose
-    key a later nested transaction deletes."""
+    the exceptions). `strict` selects the rule of older releases (below feature level 4), which also reject a nested put
+    whose key a later nested transaction deletes."""
     if _can_conflict(txn.success):
         _claims(txn.success, strict)
     if _can_conflict(txn.failure):

@@ -9,7 +9,10 @@ from the times in log entries, so all members have the same ones. Each level is 
 reaches further back. Compaction does not affect them.
 
 When a wrong clock is corrected, time goes back. The marks ascend between such steps, so each run can be searched, and
-kvorum._shared.time_marks chooses among the runs. Pure.
+kvorum._shared.time_marks chooses among the runs.
+
+A *feature level* is unrelated to these levels: it is a version of the replicated behaviour, which is used only once all
+members support it. Pure.
 """
 
 from __future__ import annotations

@@ -8,7 +8,8 @@ Every error is raised in the first two steps, so a transaction is never partly a
 waiting executes the reads and builds the response.
 
 The bodies built here are TxnResponses without their header, in pieces: a response is never copied into the one that
-contains it. The headers of nested responses hold only the revision. Pure.
+contains it. The headers of nested responses hold only the revision. `Steps` are generators that work in *slices*: they
+yield when the Meter has counted enough work, so that other requests can run (storage.mvcc.reads). Pure.
 """
 
 from __future__ import annotations
@@ -97,6 +98,7 @@ def _all_hold(writer: Changes, compares: list[Compare]) -> bool:
         meta = writer.meta(compare.key)
         writer.cost.examine(meta.size)
         if succeeded and compare.target == VALUE:
+            # A size of 0 means that the key is missing, for which a comparison of values fails.
             succeeded = meta.size > 0 and _holds(compare, writer.overlay.get(compare.key))
         elif succeeded:
             succeeded = _number_holds(compare, meta)

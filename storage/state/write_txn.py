@@ -5,7 +5,9 @@
 
 A *record* is one request in a log entry. A *plain put* has only a key and a value, and runs of them are applied
 in C (the *fast path*). The C scanner describes the records in a flat array of numbers, and a `cursor` is the index of
-a record in that array.
+a record in that array. An entry's *origin* is the member that proposed it. A request's *cost* measures its work in
+bytes, and `spent` is the transaction's total so far. The *journal* lists the changes that are not events of keys, for
+the change feed (storage.state.journal).
 
 Nothing is visible before Keyspace.commit, and the engine stores either the whole transaction or none of it: data,
 revision, applied index and term, origins and compaction revision advance together. A crash therefore leaves the state
@@ -106,7 +108,9 @@ class WriteTxn(Changes):
         self._is_own = True  # callers on this member wait for the current entry's results
         self._permitted_end = 0  # the end of the last run of plain puts whose permissions were checked
         self._format = applied.format
-        self._needs_padding = False  # an entry was large, so there can be large values
+        # Whether an entry was large, so that `finish` must add the rows that keep large values out of the RocksDB
+        # blocks of small rows (row_keys.PADDING_KEYS).
+        self._needs_padding = False
         self.costs: dict[int, int] = {}
         """The cost (storage.mvcc.limits) of each expensive record of the last entry, by the index of its result. A
         record is expensive from limits.SCAN_BYTES on."""
@@ -149,6 +153,8 @@ class WriteTxn(Changes):
         self.needs_results = needs_results
         self._is_own = needs_results
         batch = proposal.batch
+        # A batch can begin with a marker: MARK enables the cost limits, and ONE_BY_ONE, which only a migration writes,
+        # makes deletions remove each key separately. A time and a feature level can follow only MARK.
         self._limited = batch.startswith(limits.MARK)
         self._one_by_one = batch.startswith(ONE_BY_ONE)
         time_ms = proposal_format.time_in(batch, len(limits.MARK)) if self._limited else 0
@@ -347,7 +353,8 @@ class WriteTxn(Changes):
     def _apply_request(self, request: object) -> Result:
         """Execute one parsed request, add its cost to the transaction, and end its revision. Returns its result, which
         is an error if the request was rejected, or if it took effect but its response is too large to build."""
-        # An entry with limits ends before its responses can contain too much stored data.
+        # An entry with cost limits ends before its responses can contain too much stored data. In any other entry,
+        # requests may return stored data only until the responses have reached ENTRY_BYTES.
         may_return = self._limited or self.returned < limits.ENTRY_BYTES
         cost = self.cost = Cost(self._limited, may_return)
         self._recent_key = b""  # the fast path may have changed it
@@ -396,7 +403,7 @@ class WriteTxn(Changes):
 
     def _check_permissions(self, store_method: StoreMethod, request: object) -> None:
         """Raise the client's error if the current user may not make the request."""
-        # Only members propose a MEMBER request. ANYONE needs no login, and USER a login but no permission.
+        # Only members propose a request with Access.MEMBER. ANYONE needs no login, and USER a login but no permission.
         if store_method.access is Access.MEMBER or store_method.access is Access.ANYONE:
             return
         rights = self._rights()

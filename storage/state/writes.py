@@ -1,7 +1,10 @@
 """The handlers of the requests in log entries. storage.state.methods maps each method to its handler.
 
 A handler returns the response without its header. If it raises the client's error, it must not have changed anything.
-Its outcome must depend only on the request and the replicated state, so that all members agree. Pure.
+Its outcome must depend only on the request and the replicated state, so that all members agree.
+
+The *journal* records the changes that are not events of keys, for the change feed (storage.state.journal). The *lessor*
+is the leader's process that times the leases. Pure.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from storage.state.results import Check, Token
 
 
 def put(txn: Changes, request: Put) -> bytes:
-    Estimate(txn).put(request)
+    Estimate(txn).put(request)  # adds to the request's cost, and raises if that exceeds a limit
     transactions.check_put(txn, request)
     return txn.put(request)
 

@@ -104,7 +104,7 @@ class Guard:
         check(rights, parsed(pb.LeaseKeepAliveRequest, payload), self._keyspace.attached)
 
     def check_lease_keys(self, rights: Rights, payload: bytes) -> None:
-        """Check a LeaseTimeToLive that asks for keys. The lessor puts the lease ID at the start of `payload`."""
+        """Check a LeaseTimeToLive that asks for keys. `payload` begins with the lease ID, in 8 bytes."""
         self._check_leases(rights, [int.from_bytes(payload[:8], "little", signed=True)])
 
     def check_all_leases(self, rights: Rights, payload: bytes) -> None:

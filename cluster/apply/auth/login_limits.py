@@ -7,9 +7,9 @@ Only guesses for a user refuse that user. Guesses for other names can only delay
 wrong one, because a faster response would identify it. Each limit is a token bucket, from which a guess takes one
 token. A wrong password that is only repeated is not a guess (cluster/apply/auth/known_passwords.py).
 
-The guesses for one user from one address empty neither of the other buckets. So they do not lock the user out
-elsewhere, and do not make the address wait. Names of users who do not exist are treated like the others, so a refusal
-does not reveal which names exist. Pure.
+The guesses for one user from one address are refused before they empty the bucket of the user or of the address. So
+they do not lock the user out elsewhere, and do not make the address wait. Names of users who do not exist are treated
+like the others, so a refusal does not reveal which names exist. Pure.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@
                                └─▶ Principal ─┬─▶ writes: preceded by ActFor in the log, checked when they are applied
                                               └─▶ reads and calls to this member: checked by guard.py
 
-A call without a slot belongs to the user that the connection's CURVE key is mapped to, if there is one
-(cluster/ipc/client_keys.py).
+A client sends its token once, into a numbered *slot* of its connection, and each call names that slot. A call without a
+slot belongs to the user that the connection's CURVE key is mapped to, if there is one (cluster/ipc/client_keys.py).
 
 Tokens are kept in memory, as in etcd. A member that has restarted or received a snapshot does not know older tokens,
 and their users log in again. A token expires when it has not been used at this member for its TTL. It also becomes
@@ -147,8 +147,8 @@ class Logins:
         return index if index > self._keyspace.applied[0] else 0
 
     def bind(self, identity: bytes, slot: int, token: bytes, *, checks: bool = True) -> None:
-        """Put a token into a slot of a client's connection. An empty or oversized one frees the slot. Without `checks`,
-        the token is checked only when a call uses it."""
+        """Put a token into a slot of the client connection `identity`. An empty or oversized one frees the slot.
+        Without `checks`, the token is checked only when a call uses it."""
         if slot > HIGHEST_SLOT:
             return
         if identity in self._unresolved:

@@ -3,11 +3,12 @@
     start ──▶ required ──the store is current, and auth is on──▶ done: `auth disable` lasts until the next start
                  └── while auth is off, the member is *closed*, and proposes one entry that enables it
 
-A closed member refuses every call but Hello and those of the members' own processes, and has no session with the watch
-process. It is live, but not ready. An old store does not end the requirement, because a later entry can disable auth.
+A closed member refuses every call but Hello, Authenticate and those of the members' own processes, and has no session
+with the watch process. It is live, but not ready. A store that has auth on but lags behind the log does not end the
+requirement, because a later entry can disable auth.
 
-The entry replaces the user root, whose password any client could have chosen while auth was off. It has no ActFor
-record. So if auth is on when it is applied, each of its requests is refused as anonymous: several members can propose
+The entry replaces the user root, whose password any client could have chosen while auth was off. It names no user to
+act for. So if auth is on when it is applied, each of its requests is refused as anonymous: several members can propose
 it, and a late copy changes no password.
 
 Why a crash between any two steps is harmless: an entry is applied atomically, nothing else is stored, and every start

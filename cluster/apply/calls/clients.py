@@ -2,7 +2,10 @@
 
 A client is a connection and a user. The connection is a native one, or one that a gateway serves
 (cluster/ipc/origins.py). Time is shared by account: the client's user, or its address if it has none. Memory is charged
-to the connection. A gateway reports what its clients have not read, so one budget decides for all transports. Pure.
+to the connection. A gateway reports what its clients have not read, so one budget decides for all transports.
+
+An `identity` names a connection to this process, from a native client or a gateway. A `connection` number tells the
+clients of one gateway apart. Pure.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ class Audit(Protocol):
         ...
 
     def write(self, lines: str) -> None:
-        """Append lines from the watch process."""
+        """Append audit lines that the watch process has produced."""
         ...
 
 

@@ -24,7 +24,7 @@ class Route(NamedTuple):
     """
 
     call: CallHandler | None = None
-    """Handles the request when it arrives. It responds, proposes an entry, or passes the request to Reader.add."""
+    """Handles the request when it arrives. It responds, proposes an entry, or queues a read (Reader.add)."""
     stream: StreamHandler | None = None
     """Handles every record of a streaming method, instead of `call`."""
     read: ReadHandler | None = None
@@ -39,8 +39,8 @@ class Route(NamedTuple):
     check_call: PermissionCheck | None = None
     """Checks the request of a user without the root role when it arrives."""
     check_read: PermissionCheck | None = None
-    """Checks the request of a user without the root role when the store is read. It replaces the default check for
-    Access.KEYS and Access.SELF."""
+    """Checks the request of a user without the root role when the store is read. It replaces the default check that
+    the user's permissions cover what the request touches (Access.KEYS and Access.SELF in kvorum.wire)."""
     reads_data: bool = False
     """Whether the method reads the member's data, and is therefore refused while a CORRUPT alarm names this member."""
     needs_current_store: bool = False

@@ -14,7 +14,7 @@ as the lessor knew: that a lease is gone, and so its keys, or which keys it has.
 A request or response may be lost or repeated. A request without a response is sent again under the same number, and the
 first response counts, however slow the link is. A number always stands for the same calls, which arrived before it was
 first sent. Renewing a lease twice is harmless. If the lessor cannot answer a call yet (an entry about the lease is in
-flight, or the lessor's LeaseLead is not applied yet), it tries again at the next tick.
+flight, or LeaseLead, the entry that makes it the lessor, is not applied yet), it tries again at the next tick.
 
 The link to the leader may be the only bad one. So a repeated request, and any request of a member without a leader,
 also goes to other members. Such a *relay* sends it to its own leader under a number of its own, and returns the
@@ -104,7 +104,8 @@ class KeepAlives:
     Args:
       send_request: sends (number, body) to the leader, if there is one.
       send_response: sends (number, body) to a member.
-      reset: resets the checkpoints of these leases, through the log.
+      reset: resets the checkpoints of these leases, through the log. A *checkpoint* stores a lease's remaining time,
+        and must be reset before a renewal can promise more.
       send_to_relays: sends (number, body) to some members other than the leader.
       first: request numbers begin after this one. They must not have been used by an earlier process of this member.
     """

@@ -208,8 +208,11 @@ class LeaseTimer:
         return max(0, int(deadline / 1000 - now)), ttl
 
     def expiry(self, id: int) -> int:
-        """The lease's deadline in ms, as a sort key. A lease without a deadline (it is expiring, or not taken over yet,
-        or this member does not lead) is treated as if it had been renewed at the last `advance`."""
+        """The lease's deadline in ms, as a sort key.
+
+        A lease that is expiring gets the time of the last `advance`. Any other lease without a deadline, as on a
+        follower, gets that time plus the remaining time of its checkpoint or, without one, plus its TTL.
+        """
         deadline = self._deadlines.get(id)
         if deadline is not None:
             return deadline

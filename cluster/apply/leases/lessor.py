@@ -7,6 +7,9 @@ The *lessor* is the leader's apply process, once it has applied its own LeaseLea
 lease's remaining time in the log, so that a new lessor does not restart its TTL. It must be *reset* before the lease is
 renewed. A *batch* is one numbered proposal of this process.
 
+The lessor answers lease calls in groups. For each group it first requests a *confirmation* that it still leads, in the
+same way as for a linearizable read.
+
 LeaseGrant and LeaseRevoke are ordinary writes. A grant gets its id and its TTL before it is proposed, because applying
 it must not depend on the member.
 
@@ -141,7 +144,8 @@ class Lessor:
         that are due.
         """
         raft = self._raft
-        # Connections may still be recovering when a leader appears, so a request is then more likely lost than slow.
+        # Connections may still be recovering when a leader appears, so a request is then more likely lost than slow,
+        # and is resent sooner.
         is_settled = raft.status.leader != 0 and raft.ticks - self._asked_since > raft.election_ticks
         self.calls.tick(raft.ticks - (raft.election_ticks if is_settled else raft.election_ticks // 3))
         self._confirm_ahead()
@@ -150,7 +154,8 @@ class Lessor:
         self._expire()
         now = self._clock()
         checkpoints = self._timer.checkpoints(now)
-        if checkpoints or self._timer.checkpoints_overdue(now):  # an empty batch rules out lost ones
+        # If earlier checkpoints are overdue, even an empty batch helps: once it is applied, they no longer can be.
+        if checkpoints or self._timer.checkpoints_overdue(now):
             number = self._checkpoint(checkpoints)
             self._timer.checkpoints_proposed(number, [id for id, _ in checkpoints], now)
 
@@ -316,7 +321,7 @@ class Lessor:
         self._update_role()
         confirming = self._confirming.pop(caller.id, None)
         if confirming is None:
-            return  # served ahead of the disk, or this process is no longer the lessor
+            return  # `_confirm_ahead` has served the group, or this process is no longer the lessor
         self.calls.confirmed(confirming.calls, confirming.remotes, self._clock(), index, unsettled)
         self._reply(self.calls.ready(self._keyspace.applied[0]))
         self._metrics.leases_renewed.add(self.calls.renewed)
@@ -331,7 +336,7 @@ class Lessor:
             self.calls.requeue(confirming.calls)
 
     def _reply(self, results: list[LeaseTime]) -> None:
-        """Send the clients their results. A TimeToLive that asks for keys goes to the reader, which adds the keys."""
+        """Send the clients their results. A TimeToLive that asks for keys is completed later, by `read_keys`."""
         if not results:
             return
         header = self._replies.header(self._keyspace.revision)

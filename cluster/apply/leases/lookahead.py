@@ -75,7 +75,9 @@ class Lookahead:
 
     def _scan(self, entry: Entry) -> None:
         for method, start, end in records_of(entry):
-            if method == Method.LEASE_LEAD:  # another lessor's decisions may follow
+            # This record names a new lessor, whose decisions may follow. So `advance` trusts no announced entry until
+            # this one is applied.
+            if method == Method.LEASE_LEAD:
                 self._after = entry.index
             elif method in _REQUESTS:
                 for lease in _leases_of(method, entry.data[start:end]):

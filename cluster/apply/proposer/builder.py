@@ -1,4 +1,8 @@
-"""Builds the session with the raft process, together with the objects that all other builders need."""
+"""Builds the session with the raft process, together with the objects that all other builders need.
+
+`Session` bundles them: the apply process's client of the raft process, its keyspace, its metrics and its clocks. It is
+unrelated to the sessions of clients.
+"""
 
 from __future__ import annotations
 

@@ -27,10 +27,10 @@ class Principal(NamedTuple):
 class Caller:
     """A client's call that waits for its response. `identity` names the connection, and `id` the record.
 
-    `principal` is None if permissions are not checked. `origin` is set for logins. With an audit log it is set for all
-    clients, and `payload` is the request. For the metrics, `arrived` is the monotonic time at which a client request
-    was admitted, and `read_only` marks a read-only Txn. `resendable` marks a write that the client can safely send
-    to another member (cluster/apply/writes/client_sessions.py).
+    `principal` is None if permissions are not checked. `origin`, the client's address and protocol, is set for logins.
+    With an audit log it is set for all clients, and `payload` is the request. For the metrics, `arrived` is the
+    monotonic time at which a client request was admitted, and `read_only` marks a read-only Txn. `resendable` marks a
+    write that the client can safely send to another member (cluster/apply/writes/client_sessions.py).
     """
 
     identity: bytes

@@ -8,13 +8,16 @@
               ├── its only attempt was refused: certainly not applied
               └── timed out: perhaps applied; certainly not if it was never sent
 
+The *epoch* is a counter in the data directory that rises with each start of the process. A *record* is one request.
+
 A *batch* of writes is one log entry. Its header has the member ID, the epoch of this process, and a number. A batch can
 be sent again under the same number, because the store applies the numbers of an epoch only in ascending order, and so
 each at most once (storage/state/write_txn.py). For the same reason a batch can never be applied after a higher number
 of the same epoch. Only then does it get a new number.
 
-On an old copy of the data directory, a *forgotten* process can have used the same epoch, or a higher one. Its batches
-can be committed at any time, also after this process has caught up. Two rules cover that:
+If the member runs on an old copy of its data directory, an earlier process that the copy does not know of (a
+*forgotten* process) can have used the same epoch, or a higher one. Its batches can be committed at any time, also after
+this process has caught up. Two rules cover that:
 
 - The number in a header is this process's nonce (cluster/datadir/epochs.py) plus the batch's number. So a forgotten
   batch is not mistaken for a pending one, except with a probability of 2**-61 for each batch of the two processes.
@@ -84,7 +87,8 @@ class Pending:
         return self.data.startswith(limits.MARK, PROPOSAL_HEAD) and time_in(self.data, _TIME_AT) > 0
 
     def records(self) -> bytes:
-        """The batch's own records, without the header, the limits mark and the time that `Proposals.add` puts first."""
+        """The batch's own records, without what `Proposals.add` puts first: the header, the record that enables the
+        cost limits, and the time."""
         if self.timed:
             return self.data[_TIME_AT + TIME_BYTES :]
         return self.data[PROPOSAL_HEAD:].removeprefix(limits.MARK)

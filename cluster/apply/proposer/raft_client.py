@@ -48,11 +48,12 @@ class RaftClient:
 
     Args:
       epoch: increases with every start of this process. Its batches can have a higher one (`update_epoch`).
-      nonce, next_epoch: see cluster/datadir/epochs.py.
+      nonce: a random number that tells this process's requests from those of another with the same epoch.
+      next_epoch: durably allocates an epoch above its argument (cluster/datadir/epochs.py).
       send: sends a message to the raft process.
       election_ticks: the election timeout. Proposals without a result are sent again after this time.
-      high_water: this member's high-water mark. Response headers take their term from it, because raft's is unknown
-        at the start of a session, and may not be durable yet.
+      high_water: the newest entry, revision and term that this member's responses can have revealed. Response headers
+        take their term from it, because raft's is unknown at the start of a session, and may not be durable yet.
     """
 
     def __init__(
@@ -78,7 +79,7 @@ class RaftClient:
         self.ticks = 0
         self.session = 0
         """The number of the current session with raft; 0 while this process is not attached."""
-        # Only an admitted member applies entries. Any other counts as waiting until raft reports.
+        # Only a member that its peers have admitted applies entries. Any other counts as waiting until raft reports.
         has_applied = max(high_water.index, keyspace.applied[0]) > RESTORED[0]
         self.status = Status(0, 0, 0, 0, admission=ADMITTED if has_applied else AWAITS_PEERS)
         self.first_status: Status | None = None
@@ -237,11 +238,11 @@ class RaftClient:
         return self.proposals.add(batch, [Caller(b"", 0, method)], self.ticks, once=once)
 
     def upgrade_format(self) -> None:
-        """Propose an empty entry that upgrades the store's format, if all members allow it and none is pending.
+        """Propose an empty entry that upgrades the store's format, if all members allow it and no proposal is pending.
 
-        The store changes its format at the first entry of a feature level, which a cluster without writes would never
-        get. The empty entry lets a defragmentation compress the values, and keeps the format from changing at a
-        surprising time.
+        The store changes its format at the first entry of a new feature level (the rules for entries that all members
+        support). A cluster without writes would never get such an entry. The empty entry lets a defragmentation
+        compress the values, and keeps the format from changing at a surprising time.
         """
         keyspace = self._keyspace
         if keyspace.state.format >= formats.STORE_COMPRESSED or not keyspace.state.size or len(self.proposals):

@@ -2,9 +2,10 @@
 
     intact ──a read, a hash, the sweep or an export fails──▶ damaged ──an entry cannot be applied──▶ stalled
 
-A *damaged* store keeps applying entries and serving requests. Only the work that needs the damaged bytes fails. A
-*stalled* store applies nothing more, so the member cannot lead and serves only serializable reads. Raft learns both
-states from Damaged, and has the store replaced when a better copy exists (cluster/replica/loop/snapshots.py). Pure.
+A *damaged* store keeps applying entries and serving requests. Only the work that needs the damaged bytes fails, which
+can include the *sweep* that deletes compacted history. A *stalled* store applies nothing more, so the member cannot
+lead and serves only serializable reads. Raft learns both states from the message Damaged, and has the store replaced
+when a better copy exists (cluster/replica/loop/snapshots.py). Pure.
 """
 
 from __future__ import annotations

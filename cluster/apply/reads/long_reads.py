@@ -121,11 +121,12 @@ class LongReads:
     def negotiate(self, caller: Caller, hello: bytes) -> None:
         """Note whether a native client's valid Hello asks to get large responses in parts."""
         connection = self._connections.get(caller.identity)
+        # Only a native client's connection has an address. That of a gateway, which many clients share, has none.
         if connection.address and pb.HelloRequest.FromString(hello).parts:
             connection.accepts_parts = True
 
     def begin(self, client: Client, caller: Caller, payload: bytes | None, work: Result | Scan, began: float) -> None:
-        """Create a job that finishes and sends a response. `work` is the result of the first slice, which `began` then.
+        """Create a job that finishes and sends a response. `work` is the result of the first slice, begun at `began`.
 
         `payload` is the request of a read, or None for the response to a write. If there is no memory for a read that
         can be repeated, `work` is dropped, and the job starts the read again later.
@@ -191,12 +192,14 @@ class LongReads:
         # The response is unfinished, and the next slice needs memory.
         holder = read.group.holder
         was_passing = read.job is holder.passing
-        if connection.address and not self._outbox.has_space(connection, read.job):  # its response would wait
+        # If a native client's connection (only those have an address) is full, stop building: the response would only
+        # wait.
+        if connection.address and not self._outbox.has_space(connection, read.job):
             if not was_passing:
                 self._budget.end_building(holder, read.job)
             return False
         if not self._budget.may_build(holder, read.job, read.size):
-            # It may no longer pass others: drop its work, and start again later.
+            # If the read was passing parked ones and may no longer do so, drop its work. It starts again later.
             if was_passing and read.payload is not None:
                 read.work = None
                 read.hold(0, 0)

@@ -57,7 +57,7 @@ class _Stream:
         self.held = False  # paused by STREAM_PAUSE
         self.window: int | None = None  # the parts that the client still accepts; None: no limit
         self.page = Page()
-        self.reading = True  # the reader has its next part
+        self.reading = True  # whether its next part has been requested from the Reader, and is not sent yet
         self.tail: bytes | None = None  # the last part, while the keys beyond the limit are counted
 
     @property

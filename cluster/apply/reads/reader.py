@@ -7,6 +7,9 @@ The first slice is small, and a client's reads of single keys have a queue of th
 a long one, even on the same connection. A queue waits only while its client leaves many short responses unread
 (cluster/serving/budget.py). Requests are charged to their connection from their arrival, and one without room gets "too
 many requests". A read whose client cancels it or disconnects is dropped, wherever it is.
+
+A *slice* is a bounded piece of a read's work, after which other jobs may run. A client's `holder` counts the memory
+that is charged to its connection.
 """
 
 from __future__ import annotations
@@ -84,7 +87,7 @@ class Reader:
         """Serve the read when the store is recent enough. Raises TooManyRequests.
 
         The read waits for a read index, unless it is `serializable` or the cluster has a single member. After a
-        restart, every read waits until the recovery has ended.
+        restart, every read waits until the store has caught up with what this member had revealed before.
         """
         if self._cancelled and caller.id in self._cancelled.get(caller.identity, ()):
             self.drop_cancelled()  # the ID is reused
@@ -104,6 +107,7 @@ class Reader:
 
     def snapshot(self, caller: Caller, payload: bytes) -> None:
         """Queue a Snapshot request. Only one that begins a snapshot waits for the store, like a serializable read."""
+        # The field `snapshot` is set if the request continues a snapshot that has begun.
         if parsed(pb.SnapshotRequest, payload).snapshot:
             self.read(caller, payload)
         else:
@@ -130,6 +134,7 @@ class Reader:
 
         A large response is built in slices, and waits for its client like a long read.
         """
+        # Without `identity`, no client waits. With `steps`, the response has yet to be built.
         if caller.identity and (result.steps is not None or len(result.body) > budget.SMALL_BYTES):
             work = result if result.steps is None else self._keyspace.finish(result)
             self.long.begin(self._clients.of(caller), caller, None, work, self.now)

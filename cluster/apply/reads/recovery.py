@@ -1,8 +1,8 @@
 """Keeps a restarted apply process from serving older state than clients have already seen.
 
-The process opens the store as of the last flush, which can be older than what this member has revealed. The high-water
-mark (cluster/apply/proposer/high_water.py) records how far it had applied, and raft replays the log up to there without
-a leader (Replay).
+The process opens the store as of the last flush, which can be older than what this member has revealed to clients. The
+high-water *mark* (cluster/apply/proposer/high_water.py) records how far it had applied, and raft replays the log up to
+there without a leader (the message Replay). The mark is *exact* unless it is only a lower bound (see below).
 
     start ──▶ requests are held ──the store reaches the mark──▶ requests are accepted; reads of the store still wait
           ──a read index is applied, or `wait_ticks` pass and the store has reached the mark──▶ recovered

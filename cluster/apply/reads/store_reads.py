@@ -1,4 +1,8 @@
-"""Runs the slices of a read against the store, and sends its result. cluster/apply/reads/reader.py decides when."""
+"""Runs the slices of a read against the store, and sends its result. cluster/apply/reads/reader.py decides when.
+
+A long read runs in *slices*, between which other clients are served. A `Scan` is such a read that has slices left. A
+method's *route* says how it is served, and can name handlers of its own for reading and for responding.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +72,8 @@ class StoreReads:
             return scan.step() or scan
         except StoreDamaged as damage:
             error = self._health.found(damage)
-            # A write was applied, so its error must not invite a retry.
+            # Unless `scan.reads`, the scan builds the response to an applied write, so its error must not invite a
+            # retry.
             return error_result(error if scan.reads else errors.TimedOut(), self._keyspace.revision)
 
     def record(self, caller: Caller, result: Result, began: float) -> None:

@@ -4,6 +4,9 @@
                  from the first source; if that fails, the next                                   │
     the apply process ends, and its successor opens the new store ◀── Replaced ◀────Install───────┘
 
+store.ready is the directory of a complete snapshot beside the store. A *source* is a member that can send one, with one
+of its peer URLs.
+
 The current store keeps serving meanwhile. Requests in flight when the process exits get the same errors as in any other
 restart of it, and watches resume from their last revision.
 
@@ -196,7 +199,8 @@ class CatchUp:
             self._raft.send(SnapshotReady(self._raft.session, index, term, members.data))
 
     def _sources_for(self, member: int, best: int) -> list[Source]:
-        """The snapshot sources for `member`: the peer URLs of `best`, then those of this member."""
+        """The snapshot sources for `member`: the peer URLs of the member `best`, which raft has chosen, then those of
+        this member."""
         members = self._keyspace.membership.members
         wanted = dict.fromkeys((best, self._node.member_id))
         others = [id for id in wanted if id in members and id != member]

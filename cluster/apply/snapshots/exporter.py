@@ -137,6 +137,9 @@ def main(argv: Sequence[str]) -> int:
     """Run the export process, which the apply process starts. Returns the exit code.
 
     Usage: `python -m cluster.apply.snapshots.exporter STORE_DIR MARK FD MEMBER HAVE...`
+
+    MARK is the index of a log entry that the export must contain, and FD the pipe to write to. MEMBER is the ID of the
+    receiving member, or 0 for a client. HAVE are the labels of the files that the member already has.
     """
     die_with_parent()
     memory_limit.fit()

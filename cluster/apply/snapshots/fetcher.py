@@ -6,6 +6,9 @@
 The fetcher has a process of its own, so neither raft nor apply waits for the disk or the checksums.
 `--snapshot-transfer-rate-bytes` bounds how many bytes a second it asks for. If it fails, the received files stay, and
 the next fetcher resumes from them. They are removed if the member catches up without a snapshot.
+
+The *source* is the member that sends the snapshot. store.next/ has the files while they arrive, and store.ready/ has a
+complete snapshot that has not replaced the store yet.
 """
 
 from __future__ import annotations
@@ -121,8 +124,8 @@ class FetcherProcess:
     def discard(self) -> None:
         """Remove the ready snapshot. Its files are deleted in a thread, because that takes long for large ones.
 
-        If the store is damaged, this snapshot was only too old for the log, and another is needed. Then the files are
-        kept, to shorten that transfer.
+        A member with a damaged store discards a snapshot only if it is too old for the log, and then needs another. In
+        that case the files are kept, to shorten the next transfer.
         """
         replacement.discard(self._store, reuse=bool(damage.reported(self._store)))
         threading.Thread(target=replacement.remove_old, args=(self._store,), daemon=True).start()

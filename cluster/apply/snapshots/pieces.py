@@ -1,6 +1,9 @@
 """Requests the pieces of a snapshot, with as many requests in flight as the link needs to stay busy
 (kvorum/_shared/window.py).
 
+The *source* is the member that sends the snapshot. The *window* is the number of requests that may be in flight. A
+request with `hold` asks for no piece, and only keeps the snapshot open at the source.
+
 The source assigns pieces to requests in the order of their arrival, which a connection preserves. Nothing is resent: a
 lost message ends the transfer, and the next one keeps the complete files. Pure.
 """
@@ -62,6 +65,7 @@ class Pieces:
         self._in_flight: deque[_Request] = deque()
         self._responses: dict[int, wire.Record] = {}  # to the requests in flight
         if wire.HEADER.size + request.ByteSize() > FIRST_CALL_BYTES_MAX:
+            # Authenticate the connection with a small call first.
             self._exchange(pb.SnapshotRequest(snapshot=_NO_SNAPSHOT, hold=True))  # any response, also an error, will do
         self._id = _parsed(self._exchange(request)).snapshot
         # Time a request that needs no work at the source, as the window's first measure of the round trip.

@@ -203,7 +203,8 @@ class Snapshots:
         mark = self._flushes.flush()
         if mark < request.applied:
             raise BEHIND
-        if not mark:  # a founder that has lost its disk looks like this until a member with data appears
+        # Nothing is applied. An initial member that has lost its disk looks like this until it meets a peer with data.
+        if not mark:
             raise EMPTY
         order = ExportOptions(mark, request.member, tuple(request.have))
         self._last_id += 1

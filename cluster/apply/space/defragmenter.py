@@ -7,6 +7,9 @@ deleted and compacted, and the rest fits into the free space. Writes leave space
 (cluster/apply/space/quota.py). If other programs have taken it, the reserve file provides some.
 
 A damaged store is neither defragmented nor are its blob files rewritten: RocksDB would stop all writes at the damage.
+
+The *sweep* deletes the rows of compacted revisions. *Blob files* are where RocksDB keeps large values. The *reserve
+file* occupies disk space so that other programs cannot take it.
 """
 
 from __future__ import annotations
@@ -185,7 +188,7 @@ class Defragmenter:
     def _begin(self) -> None:
         callers = self._waiting
         self._waiting = []
-        if not self._flushes.possible:  # it begins with a flush
+        if not self._flushes.possible:  # a defragmentation begins with a flush
             self._fail(callers, errors.NoSpace())
             return
         if not callers:

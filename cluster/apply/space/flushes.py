@@ -6,8 +6,8 @@ After a crash the store is in the state of its last flush, and the log is replay
 length of the replay, and the logs can release entries that no store needs any more (cluster/replica/loop/raftd.py). A
 failed flush ends the process. So no flush begins while the disk has little free space.
 
-A new format is flushed at once, because `kvorum formats` reads the disk, and decides whether a member may go back to
-the previous release. Pure.
+A new store format is flushed at once, because `kvorum formats` reads the disk, and decides whether a member may go
+back to the previous release. Pure.
 """
 
 from __future__ import annotations

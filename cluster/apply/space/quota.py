@@ -239,7 +239,7 @@ class Quota:
             log.warn(f"the data has reached the quota of {self.quota_bytes} bytes: raising the NOSPACE alarm")
             self._raised_at = self._raft.ticks
             activate = pb.AlarmRequest.ACTIVATE
-            agreed = self._raft.features.level() >= JOURNAL  # the same level introduced QuotaExcess
+            agreed = self._raft.features.level() >= JOURNAL  # whether all members know QuotaExcess, new at that level
             excess = pb.QuotaExcess(quota=self.quota_bytes, refused=refused, agreed=agreed)
             request = pb.AlarmRequest(action=activate, memberID=self._node.member_id, alarm=pb.NOSPACE, excess=excess)
             self._raft.propose(Method.ALARM, request)

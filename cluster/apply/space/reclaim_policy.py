@@ -5,7 +5,7 @@
 
 Above START, history that is older than KEEP_SECONDS is compacted down to GOAL. Younger history is the way back from a
 mistake, so it goes only when the free quota is less than the `reserve` that the store's `Growth` needs, and only until
-twice that is free. For a fast writer, these two sizes are START and GOAL again.
+twice that is free. If the store grows fast, that compaction too begins at START and ends at GOAL.
 
 `Ages` knows which revisions are old enough, `Savings` what a compaction to each of them frees, and `decide` picks the
 oldest one that reaches a goal. If none does, it compacts only when that makes a difference to writers. Pure.
@@ -46,7 +46,8 @@ It is shorter than the default of --auto-reclaim-min-age. So if a burst of write
 burst no longer counts as growth by the time that the history before the mistake may be compacted.
 """
 RESERVE_SECONDS: Final = 30.0
-"""How long the free quota must last at the present growth. Counting, proposing and sweeping take far less."""
+"""How long the free quota must last at the present growth. Counting the savings, proposing a compaction and deleting
+its rows take far less."""
 
 
 class Growth:
@@ -200,7 +201,8 @@ def resume_size(quota: int, refused: int) -> int:
 def decide(size: int, goal: int, quota: int, resume: int | None, savings: Savings, old: int, newest: int) -> Decision:
     """Decide whether to compact, to count more savings, or to wait.
 
-    The store must be above its start size or have an alarm, and its last compaction must be swept.
+    Call it only if the store is above START (FOLLOWER_START on a follower) or has an alarm, and only after the rows of
+    its last compaction have been deleted.
 
     Args:
       goal: the size to reach.

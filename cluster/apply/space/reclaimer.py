@@ -1,6 +1,6 @@
 """--auto-reclaim: compacts old history when the data nears the quota, and clears the alarms that the quota raised.
 
-    size above the start ──▶ count what compactions would free, in slices ──▶ propose one ──▶ sweep ──▶ clear the alarm
+    size near the quota ──▶ count what compactions would free, in slices ──▶ propose one ──▶ sweep ──▶ clear the alarm
 
 The *savings* of a revision are the bytes that a compaction to it would free. The *sweep* deletes compacted history in
 the background, and only that frees the quota.
@@ -9,9 +9,9 @@ cluster/apply/space/reclaim_policy.py decides. Every member that has the setting
 any member whose alarm is active, because that member may be down. Several members can propose at once: their targets
 are about the same, and a compaction to an older revision changes nothing.
 
-Only alarms that carry a QuotaExcess are cleared (storage/state/alarms.py). Those of operators and of earlier releases
-have none, and the alarm of a full disk is not replicated. Nothing here is stored, so a crash costs only the counts and
-the ages, which start again at zero.
+Only alarms that carry a QuotaExcess, the record of the quota that raised them, are cleared (storage/state/alarms.py).
+Those of operators and of earlier releases have none, and the alarm of a full disk is not replicated. Nothing here is
+stored, so a crash costs only the counted savings and the measured ages of revisions, which start again at zero.
 """
 
 from __future__ import annotations
@@ -37,9 +37,10 @@ STEP_CHANGES: Final = 500
 RESOLUTION: Final = 1000
 """The precision with which savings are counted: in steps of the store's size divided by this number."""
 URGENT: Final = 0.8
-"""The share of the quota above which the sweep runs without pauses.
+"""The share of the quota above which the sweep can run without pauses.
 
-Without an alarm, the free quota must also be less than twice what the present growth needs (`policy.reserve`).
+It does so if the quota has raised an alarm, or if the free quota is less than twice the *reserve*: the space that must
+stay free at the store's present rate of growth (`policy.reserve`).
 """
 STATUS_PREFIX: Final = "kvorum: no space: "
 """The start of the message in Status.errors that says why a NOSPACE alarm stays active.
@@ -133,7 +134,7 @@ class Reclaimer:
                 self._metrics.reclaimable_bytes.set(0)
         self.busy = action is Action.COUNT
         if not self.busy:
-            self._counting = None  # it pins files of the store
+            self._counting = None  # an unfinished count's iterator pins files of the store
             self._explain(action)
 
     def _measure_growth(self, size: int, *, is_leader: bool, is_in_touch: bool) -> int:
@@ -196,18 +197,20 @@ class Reclaimer:
     def _decide(self, size: int, quota: int, resume: int | None, young_goal: int | None) -> Decision:
         """Choose the next action.
 
-        `young_goal` is the size to reach if space is so short that history younger than KEEP_SECONDS may go. If it is
-        None, only older history may be compacted. `resume` is the size at which the alarms end, or None without one.
+        `young_goal` is the size to reach if space is so short that history younger than a day (`policy.KEEP_SECONDS`)
+        may go. If it is None, only older history may be compacted. `resume` is the size at which the alarms end, or
+        None without an alarm.
         """
         now = self._clock()
         newest = self._keyspace.revision
         savings = self._savings
-        old = self._ages.sample(now, newest)
+        old = self._ages.sample(now, newest)  # the newest revision that is older than --auto-reclaim-min-age
         if young_goal is not None:
             return policy.decide(size, young_goal, quota, resume, savings, old, newest)
         beyond_keep = self._kept_ages.sample(now, newest)  # the newest revision that is older than KEEP_SECONDS
         decision = policy.decide(size, int(policy.GOAL * quota), quota, None, savings, beyond_keep, newest)
-        if decision.action is Action.WAIT and savings.counted < old:  # a burst must not have to wait for the count
+        # Count the younger savings in advance, so that a burst of writes does not have to wait for the count.
+        if decision.action is Action.WAIT and savings.counted < old:
             return Decision(Action.COUNT, old)
         return decision
 

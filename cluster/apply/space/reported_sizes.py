@@ -67,7 +67,8 @@ class Required(NamedTuple):
 def required_bytes(keyspace: Keyspace) -> Required:
     """Estimate the size that the store's files would have without garbage.
 
-    A large value is stored once, and a small one twice. Each is assumed to compress like the others of its kind.
+    A large value is stored once, in a blob file, and a small one twice, in the tables.
+    Each is assumed to compress like the others of its kind.
     """
     engine = keyspace.engine
     blobs = engine.blob_bytes()

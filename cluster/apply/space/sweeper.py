@@ -4,6 +4,9 @@
                                            │  after a step that has kept others waiting, a pause
                                            └◀─────────────────────────────────┘
 
+The *sweep* deletes the rows that a compaction or a large deletion has made obsolete. A *turn* is one pass of the apply
+process's loop.
+
 All members sweep at the same time. After 200,000 overwrites they need seconds of CPU time for it, and without pauses
 clients would wait for each step. So while there are requests or entries, the sweep takes a quarter of the time. A pause
 ends early once the number of new changes reaches half of what one step visits, and a turn with several times as many
@@ -66,7 +69,7 @@ class Sweeper:
         self._next = 0.0
         self._share = 1.0  # the fraction of a whole step that fits into STEP_SECONDS
         self._changes = 0  # applied since the last step
-        self._physical: list[tuple[Caller, int]] = []
+        self._physical: list[tuple[Caller, int]] = []  # the physical compactions that await a response, with revisions
 
     @property
     def busy(self) -> bool:

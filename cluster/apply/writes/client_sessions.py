@@ -4,6 +4,9 @@ It opens and closes sessions, keeps their records out of the log of a cluster wi
 time. It also ends the wait of their writes when it has had no leader for an election timeout, because the client
 can resend them to another member.
 
+Sessions expire by a time that is counted in *periods*. A member's *feature level*, which it publishes in the log, says
+whether it supports sessions.
+
 Time advances by one period when the leader has seen the current one for PERIOD_SECONDS of its monotonic clock. The
 entry names the period that it ends, so duplicates and former leaders have no effect. A step of any clock, or an outage
 of any length, therefore costs a session at most one period. Without sessions, nothing is proposed.
@@ -88,7 +91,7 @@ class ClientSessions:
         elif self.cut_off:
             self._replies.fail(caller, errors.NoLeader())
         elif supported:
-            caller.resendable = True  # an extra session only expires
+            caller.resendable = True  # a repeated SessionOpen is harmless: the unused session expires
             request = pb.SessionCreate(session=self._rng.randbytes(NAME_BYTES))
             self._propose(caller, request.SerializeToString(), Method.SESSION_CREATE)
         else:

@@ -4,8 +4,8 @@ A *lane* is a class of writes (short, long, or touching a key range) with its ow
 cost estimates the work of applying a write, in units of about one operation.
 
 An entry is applied at once, so it is ended at ENTRY_COST or ENTRY_BYTES. If auth is enabled, an ActFor record precedes
-each user's writes. A client's session record becomes an InSession record, whose effect must not reach the next client's
-writes in the same entry. Pure.
+each user's writes. A client's session record becomes an InSession record, which puts the following writes into that
+client's session, so that each is applied only once. NO_SESSION ends its effect before writes without a session. Pure.
 """
 
 from __future__ import annotations

@@ -5,7 +5,9 @@
                                ──▶ read: passed to the reader                     │
                                ──▶ write: normalized, given IDs and TTLs ─────────┘
 
-A *frame* is one message of a client: a batch of records, most of which are calls.
+A *frame* is one message of a client: a batch of records, most of which are calls. A token record puts an auth token
+into a numbered *slot*, which later calls name. A session record names the *session* of the following writes, in which
+each is applied only once. The *feature level* is a number that says which features all members support.
 
 A method's definition (kvorum/wire.py) says who may call it, and its route (cluster/apply/methods.py) what handles it.
 
@@ -137,7 +139,11 @@ class Reception:
         join its cluster (cluster/apply/readiness.py). Otherwise empty."""
 
     def accept_frame(self, client: ClientFrame) -> None:
-        """Accept a frame by the fast path for puts, or record by record. It waits behind any deferred frames."""
+        """Accept a frame by the fast path for puts, or record by record. It waits behind any deferred frames.
+
+        The fast path is skipped while clients are refused: while `refusal` is set, or until --root-password-file has
+        enabled auth (`is_closed`).
+        """
         if self._deferred and client.identity in self._deferred:
             self._defer(client)
         elif self._root.is_closed or self.refusal or not self._accept_plain_puts(client):
@@ -212,6 +218,7 @@ class Reception:
         if len(callers) + int(resendable) > wire.BATCH_RECORDS_MAX or self._raft.overloaded:
             return False
         # The quota counts 256 bytes for a put, besides its key and value.
+        # The queue `is_open` if a short write can be proposed at once.
         if not self.queue.is_open or self._quota.headroom() < len(frame) + 256 * len(callers):
             return False
         if not callers:
@@ -318,7 +325,7 @@ class Reception:
         for start in range(0, len(records), DEFERRED_RECORDS):
             part = records[start : start + DEFERRED_RECORDS]
             frame = [wire.encode(*deferred) for deferred in part]
-            if session is not None:  # a longer name is as invalid as its beginning
+            if session is not None:  # an overlong name is cut, but stays too long to be valid
                 frame.insert(0, wire.encode(0, Kind.SESSION, 0, session.id, session.payload[: NAME_BYTES + 1]))
             self._defer(ClientFrame(identity, b"".join(frame)))
             for record in part:
@@ -446,6 +453,7 @@ class Reception:
             if self._may_propose(caller, payload, name):
                 if route.prepare is not None:
                     payload = route.prepare(payload)
+                # A physical compaction gets its response only after the compacted rows have been deleted (the sweep).
                 if caller.method == _COMPACT and parsed(pb.CompactionRequest, payload).physical:
                     caller = AfterSweep(
                         caller.identity, caller.id, _COMPACT, caller.principal, caller.origin, caller.payload, self.now

@@ -1,4 +1,4 @@
-"""Validates transactions as jobs of their connections once a turn has spent its time on reception.
+"""Defers the validation of transactions to scheduler jobs, one for each connection, once a turn has used up its time.
 
 A transaction has up to 128 operations to parse and check, and a gateway's frame can hold thousands of transactions.
 Other clients' requests in that frame, and in the next ones, would wait for all of them. Pure.
@@ -45,7 +45,7 @@ class Transactions:
         self._clients = calls.clients
         self._replies = calls.replies
         self._clock = clock
-        self.queues: dict[Holder, _Queue] = {}
+        self.queues: dict[Holder, _Queue] = {}  # by the memory account of each connection
 
     def must_wait(self, caller: Caller, turn_began: float) -> bool:
         """Whether a transaction must be queued: the turn's time is used up, or its connection has a queue."""
@@ -55,7 +55,7 @@ class Transactions:
     def add(self, caller: Caller, payload: bytes, accept: Callable[[bool], None]) -> None:
         """Queue a transaction for its connection's job. Raises TooManyRequests.
 
-        The job calls `accept` with whether the call was cancelled meanwhile, and sends its error to the caller.
+        The job calls `accept` with whether the call was cancelled meanwhile, and sends any error to the caller.
         """
         client = self._clients.of(caller)
         size = ITEM_BYTES + len(payload)

@@ -77,7 +77,11 @@ class WriteQueue:
         self._entries.add_batch(batch, callers)
 
     def add(self, write: Write) -> None:
-        """Propose a write, or let it wait. Raises TooManyRequests."""
+        """Add a write to the next entry, or queue it.
+
+        It is queued if other writes wait in its lane, if the lane's window is full, or if its client is behind in
+        reading responses. Raises TooManyRequests if the client's memory budget has no space for a waiting request.
+        """
         queue = self._queue(write)
         holder = queue.client.holder
         order = self._orders[write.lane]
@@ -184,7 +188,8 @@ class WriteQueue:
             write_seconds = seconds_per_weight * (store_cost + limits.KEY_BYTES * operations)
             self._clients.of(caller).share.seconds += write_seconds
             if write is not None:
-                # This keeps an entry below the cost at which the store would end it.
+                # The store ends an entry early after limits.ENTRY_BYTES of work. With at least this cost, such writes
+                # fill an entry (ENTRY_COST) before they reach that limit.
                 cost_min = entries.ENTRY_COST * store_cost / limits.ENTRY_BYTES
                 self._learn(write, max(1.0, write_seconds / COST_SECONDS, cost_min))
 

@@ -66,7 +66,7 @@ def _run(arguments: dict[str, object]) -> int:
 
     reset_signals()
     if os.environ.get("KVORUM_PARENT"):
-        die_with_parent(signal.SIGTERM)  # `kvorum local` was killed before it could stop this node
+        die_with_parent(signal.SIGTERM)  # in case `kvorum local` is killed before it can stop this node
     notes: list[str] = []
     values = gathered_settings(arguments, notes.append)
     try:

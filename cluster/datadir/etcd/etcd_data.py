@@ -142,7 +142,7 @@ def _owner(state: State, config: NodeConfig) -> Owner:
         token=config.initial_cluster_token,  # etcd does not record its own
         joined=False,
         members=tuple(sorted(Member.at(id, name, map(peer_address, urls)) for id, (name, urls) in named.items())),
-        snapshot_id=1,  # not known before the import, but not 0
+        snapshot_id=1,  # a placeholder until the import; 0 would mean that the member was not restored
     )
 
 
@@ -175,8 +175,10 @@ def record_replaced(config: NodeConfig) -> None:
 
 
 def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_receipt: bool) -> None:
-    """Check that any data of etcd in the directories `others`, or else in the member's own, is empty or is what the
-    member has imported or replaced. Raises Refused and OSError.
+    """Check that the directories `others` have no unknown data of etcd. If `others` is empty, check the member's own
+    directories instead. Raises Refused and OSError.
+
+    Data is known if the member has imported or replaced it. An empty database is accepted too.
 
     `may_lack_receipt` says that an earlier release, which wrote no receipt, has restored the member.
     """
@@ -212,8 +214,11 @@ def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
 
 
 def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, may_lack_receipt: bool) -> Data:
-    """The state of this etcd database, provided that it is empty, or is the data that the member has imported or
-    replaced. Raises Refused if it is not or if etcd runs, and OSError."""
+    """Identify the data in this etcd database, and check that the member may start beside it.
+
+    An empty database is accepted, and so is data that the member has imported or replaced. Raises Refused for other
+    data, and while etcd runs. Raises OSError.
+    """
     with contextlib.suppress(PermissionError), Files(database, ()).locked():  # refuses while etcd runs
         pass
     data = _identify(database, config, receipt)

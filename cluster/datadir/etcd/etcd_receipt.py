@@ -2,8 +2,8 @@
 
     {"written": SECONDS, "known": [[content, stamp, restored_at], ...]}
 
-`content` identifies the data, so it survives a copy, and a run of etcd without writes. `stamp` only saves reading the
-files again while they are untouched.
+`content` identifies the data, so it survives a copy, and a run of etcd without writes. `stamp` has the files' sizes,
+times and inodes, and only saves reading them again while they are untouched.
 
 Content cannot show that etcdutl has restored the same snapshot again, by which an operator asks for that state. So
 `restored_at` has the modification time of a database that etcdutl wrote. The receipt's own modification time is set to

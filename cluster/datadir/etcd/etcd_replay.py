@@ -3,10 +3,11 @@
 At its start, etcd applies the entries after the database's `consistent_index` again. Such entries do not show that
 anything is missing: etcd 3.4 saves that index only with a change of keys or users, and later versions only when they
 next commit the database. So each request is evaluated against the database. If none would change it, the database is
-what etcd would serve. Leases and alarms can come and go without the index, so for them only the final set counts.
+what etcd would serve. Leases and alarms can change without a new index being saved, so for them only the set that
+results from all requests is compared with the database.
 
-A request that is not known to be without effect counts as a change. Compactions and lease checkpoints do not: without
-them, more history remains and a lease lasts longer. Pure.
+A request counts as a change unless it is known to have no effect. Compactions and lease checkpoints never count:
+without them, more history remains and a lease lasts longer. Pure.
 """
 
 from __future__ import annotations

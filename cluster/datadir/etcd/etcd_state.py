@@ -98,6 +98,7 @@ def _v2_snapshot(directory: Path) -> tuple[int, bool]:
 
 def _writes_v2_key(entry: bytes) -> bool:
     request = etcd_replay.v2_request(entry) or {}
+    # Field 2 of a v2 request is its method, and field 3 its path. The keys of clients are below _V2_KEYS.
     return request.get(2) in (b"PUT", b"POST") and request.get(3, b"").startswith(_V2_KEYS.encode())
 
 

@@ -3,9 +3,11 @@
 The restore is `kvorum snapshot restore`, and is as safe against crashes (cluster/datadir/restore/target_dirs.py). If a
 cluster is running, the process also exits with 0, and leaves the data directory without a member.
 
-The members cannot exchange a point, as an operator does between machines, and yet must restore the same one. A file or
+All members must restore the same *point*, or state of the backup, but cannot tell each other their choice. A file or
 a given point is the same for all. The newest state of an archive is the same only if no agent writes to it, so such an
-archive is refused. The base of the bump would also move with an agent, so it is rounded up to a multiple of the bump.
+archive is refused. The *bump* (--initial-backup-bump-revision) is added to a *base*, the archive's highest revision.
+An agent would move that too, so the base is rounded up to a multiple of the bump.
+
 Members that differ nevertheless ignore each other, because their `snapshot_id` differs.
 
 A cluster from an archive keeps the ID that the archive records, because running clients and backup agents refuse

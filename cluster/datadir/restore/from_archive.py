@@ -3,6 +3,9 @@
     snapshot ──decrypt──▶ a temporary copy in DATA-DIR      ──storage.snapshot.restore──▶ DATA-DIR/store
     changes up to the point (kvorum/backup/point.py)        ──storage.snapshot.replay───▶ DATA-DIR/store
 
+A *history* is the life of one cluster between two restores. A *chain* is one of its snapshots and the changes that
+follow it without a gap. A *point* is one state in a history. The *bump* is the value of --bump-revision.
+
 The rest is as for a snapshot file (cluster/datadir/restore/from_snapshot.py), including the safety against crashes. The
 point is known only after the changes have been read, so `snapshot_id` is set last. It covers the history, the point and
 the flags, but not the chain, because all chains lead to the same data. Members that were restored to different points,
@@ -166,8 +169,8 @@ def restore_reading(
 
 
 def _bump_base(highest: int, given: int | None, bump: int) -> int | None:
-    """The revision to which `bump` is added: `given`, which another member's restore has used, or else the archive's
-    `highest`. None if there is no bump. Warns if the archive has already reached the bumped revision."""
+    """The revision to which `bump` is added: `given`, which another member's restore has used. If that is None, it is
+    the archive's `highest`, or None without a bump. Warns if the archive has already reached the bumped revision."""
     if given is None:
         return highest if bump else None
     if highest >= given + bump:

@@ -4,9 +4,10 @@
     the WAL's disk      two segments + the reserve, which counts once if the two are the same disk
     meanwhile           the store + a compaction's output; the copy of an archive's snapshot shrinks as they grow
 
-The store's size depends on how often keys repeat and on how well values compress, so the snapshot only gives bounds. A
-restore is refused before its first write if the lower bound does not fit. It is refused before its commit if the store
-that it has built does not fit. A refusal names the upper bound, so that freeing that much is enough.
+The store's size depends on how often keys repeat and on how well values compress, so the snapshot only gives bounds,
+which are estimated from samples. A restore is refused before its first write if the lower bound does not fit. It is
+refused before its commit if the store that it has built does not fit. A refusal names the upper bound, so that freeing
+that much should be enough.
 
 The files of an interrupted restore count as free, because the next one deletes them first.
 """
@@ -36,7 +37,8 @@ from storage.sizes.measuring import disk_sizes
 _MIB = 1 << 20
 _GROWTH_MAX = 6
 """The largest ratio of a store's size to that of its snapshot. It occurs with long keys, which the store repeats in up
-to five rows."""
+to five rows: the change itself, the history index, the latest value, the list for the next compaction, and the index
+of its lease."""
 _GROWTH_USUAL = 3
 """The ratio of a store's size to that of its snapshot that is assumed for keys of ordinary length. The store keeps a
 small value twice: in the key's history, and as its latest value."""

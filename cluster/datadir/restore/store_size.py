@@ -45,6 +45,7 @@ class Bounds(NamedTuple):
 def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
     """Bounds for the size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged.
 
+    The effect of compression is estimated from samples, so the bounds are likely to hold, but not certain.
     `compresses` says that the store's format compresses large values. Otherwise they count with their full size.
     """
     changes = 0
@@ -123,20 +124,20 @@ class _BlobSample:
             self._savings.append(max(0, len(value) - _LZ4_TO_ZLIB_MAX * size))
 
     def bounds(self, total_bytes: int) -> tuple[int, int]:
-        """The lower and upper bound for the size of all large values after LZ4. `total_bytes` is their raw size."""
+        """A low and a high estimate of the size of all large values after LZ4. `total_bytes` is their raw size."""
         least = min(total_bytes, self._least_total(self._sizes))
         most = max(least, total_bytes - self._least_total(self._savings))
         return least, most + total_bytes // _LZ4_RUN_BYTES
 
     def _least_total(self, sampled: list[int]) -> int:
-        """A lower bound for the sum over all values: the sample's sum, less three standard errors, scaled up."""
+        """A low estimate of the sum over all values: the sample's sum, less three standard errors, scaled up."""
         error = math.sqrt((1 - self._share) * sum(size * size for size in sampled))
         return max(0, int((sum(sampled) - 3 * error) / self._share))
 
 
 class _Compression:
     """Estimates how well a stream of small values compresses, from the first 32 KiB of each MiB. It uses zlib, which
-    does better than RocksDB's LZ4, so the estimate is a lower bound for the size."""
+    does better than RocksDB's LZ4, so the estimated size is too low if the samples are typical of the stream."""
 
     def __init__(self) -> None:
         self._compressor = zlib.compressobj()

@@ -10,8 +10,9 @@ marker and removes what the interrupted one has left; the marker goes last, so t
 The marker names the WAL directory. Another member may have begun to use that one since, so a WAL that is locked or has
 entries is never removed. A restore writes no entries.
 
-The restore of --initial-backup first marks the member as provisional (cluster/datadir/provisional.py), and any other
-restore first removes that mark. So an operator's restore is never mistaken for an automatic one.
+The restore of --initial-backup first marks the member as provisional: the node may discard it until it has participated
+in its cluster (cluster/datadir/provisional.py). Any other restore first removes that mark. So an operator's restore is
+never mistaken for an automatic one.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """`kvorum snapshot verify ARCHIVE`: the part of `kvorumctl backup verify` that needs the node's package.
 
-A *chain* is a snapshot with the changes that follow it without a gap. A *point* is a state that can be restored.
+A *chain* is a snapshot with the changes that follow it without a gap. A *point* is a state that can be restored. A
+*history* is the life of one cluster between two restores, and a *manifest* is the file that describes a snapshot.
 
 Each snapshot is restored into a temporary directory, with the changes up to the next snapshot or the end of its chain.
 So every piece that a restore can need is read, and the result is compared with the hashes that the agent recorded. The
@@ -164,7 +165,8 @@ def _restore(archive: Archive, chain: Chain, last: Point, directory: str | None,
     def compare(replay: Replay) -> None:
         while pending and pending[-1].revision <= replay.revision:
             expected = pending.pop()
-            # A record does not say which of the two hashes it has: an agent of an earlier release cannot know that.
+            # HashKV has two variants, the sum and the ordered hash of earlier releases (storage/state/hashes.py). A
+            # record does not say which it has: an agent of an earlier release cannot know that.
             actual = replay.hash_kv(expected.revision, expected.compact_revision, summed=True)
             if actual != expected.hash:
                 actual = replay.hash_kv(expected.revision, expected.compact_revision, summed=False)

@@ -15,7 +15,7 @@ class Request(NamedTuple):
     target: str  # path and query
     headers: dict[str, str]  # lower-case names
     secure: bool  # over TLS
-    connection: int  # the edge's connection id
+    connection: int  # the connection's id, from the gateway's C code (native/edge.py)
 
 
 class RequestHandler(Protocol):

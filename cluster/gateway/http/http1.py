@@ -12,6 +12,9 @@ error status and its connection is closed; other connections are unaffected.
 
 A client that has closed its socket looks like one that has only finished sending. If its response takes longer than
 PROBE_SECONDS, it is sent "100 Continue". A closed socket then resets the connection, which cancels the call.
+
+The *edge* is the gateway's C code for I/O with clients. A handler is `endless` if its response is an open-ended stream,
+such as a watch. Its request body can then be one too.
 """
 
 from __future__ import annotations

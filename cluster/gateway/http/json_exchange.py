@@ -9,6 +9,8 @@ etcd 3.5.1.
 
 As in etcd, a stream ignores all input after the first invalid message, but keeps sending responses. If the client
 disconnects, its stream ends and its read is cancelled. A write that was already dispatched still runs.
+
+A *job* is work that the gateway does in short steps, between those of other jobs.
 """
 
 from __future__ import annotations
@@ -186,7 +188,8 @@ class _Exchange:
     def _on_response(self, kind: int, status: int, body: bytes) -> None:
         """Queue a message of a streaming response, or end the stream.
 
-        `kind` is edge.SEND, REPLY or END. `body` is the message, or the error text if the gRPC code `status` is not 0.
+        `kind` is edge.SEND for a message, REPLY for a last message, or END for the end without one. `body` is the
+        message, or the error text if the gRPC code `status` is not 0.
         """
         output = self._output
         assert output is not None

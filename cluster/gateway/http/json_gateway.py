@@ -4,6 +4,8 @@
     POST /v3/watch {...}{...} ──▶ a stream; each response message is a line {"result":{...}}
 
 This module routes requests; cluster/gateway/http/json_exchange.py has the calls and their errors.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations
@@ -182,7 +184,7 @@ class JsonGateway:
         """Route a complete HTTP/2 request that is not gRPC, and queue a job that feeds its body to the handler.
 
         `head` is "METHOD TARGET" and then each header's name and value, all separated by NUL. A large request gets
-        status 429 while the bodies of pending ones exceed SIZES.arriving.
+        status 429 while the bodies of pending ones exceed their memory budget (SIZES.arriving).
         """
         line, *more = head.split("\0")
         method, _, target = line.partition(" ")
@@ -249,6 +251,7 @@ class JsonGateway:
         return self._post(path, request, response)
 
     def _refuses(self, path: str) -> bool:
+        """Whether a call to `path` is refused because this member sends its clients to the other members."""
         if not self.dispatcher.refuses or path in _FOR_OPERATORS:
             return False
         return not (path == "/v3/lease/keepalive" and self.dispatcher.accepts_renewals)

@@ -4,7 +4,9 @@
 
 Streams with the same message in their queues, such as the watchers of one key, share it and its text. A message is
 converted completely before it is written, because its length comes first: a unary response has a Content-Length, and
-some clients take each chunk of a stream for one message.
+some clients take each chunk of a stream for one message. A message of a stream is therefore also called a *line*.
+
+The *edge* is the gateway's C code that reads and writes the clients' sockets. The gateway *polls* it for events.
 """
 
 from __future__ import annotations

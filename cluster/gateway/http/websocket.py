@@ -109,7 +109,7 @@ class WebSocket:
         self._connection = connection
         self._protocol = Connection(ConnectionType.SERVER)
         self._ended = False
-        self._is_last = False
+        self._is_last = False  # whether the socket is closed after the current line
         self._rest = 0  # bytes still to write of the current line
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
         self._handler = route(request, self)

@@ -63,7 +63,7 @@ class CrashDetector:
 
     def campaign_after_restart(self) -> None:
         """Campaign once if this member may have led its last term before a restart, which tells its followers that it
-        leads no longer. Call this when the member may have become eligible."""
+        leads no longer. Call this when the member may have become eligible, that is, allowed to campaign."""
         core = self._core
         if self._led_term and core.eligible:
             if core.term == self._led_term and not core.leader and len(core.voters) > 1:

@@ -1,5 +1,7 @@
 """Measures the round trips from a leader to the other members, with the rounds that its periodic heartbeats begin.
 
+A *round* is a numbered set of heartbeats; a response names the round that it answers.
+
 A member's distance is its shortest round trip in the last election timeout. Unlike the mean, that hardly grows with the
 load. A member that has not responded in that time has none. Distances only choose among members, and any choice is
 safe. Pure, except for the clock.

@@ -7,7 +7,8 @@
     it is stopping                                          ──▶ the same
     none of these                                           ──▶ as the leader it yields to a higher --leader-priority
 
-cluster/raft/succession.py chooses the successor.
+cluster/raft/succession.py chooses the successor. The *core* is the Raft state machine, and the *apply process* applies
+the committed entries to the store.
 
 Members send each other their eligibility periodically, and immediately when it changes. A stop is not reported: a
 member with a full disk would conclude that the others cannot serve, and would refuse writes instead of redirecting.

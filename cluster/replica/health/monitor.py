@@ -1,4 +1,8 @@
-"""The entry point of this package: judges the health of this member and of its leader, from what the loop observes."""
+"""The entry point of this package: judges the health of this member and of its leader, from what the loop observes.
+
+The *loop* is that of the raft process, and the *core* is its Raft state machine. *Apply* is the process that applies
+committed entries to the store, and reports its progress to the raft process.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,10 @@
 """The identity of this member's cluster: the fingerprints of the tokens with which its members have run.
 
-Usually that is one token. There are more if a restore or an added member had another one, and any of them may be in the
-settings of a machine that loses its disk. Members append the set to the membership that they send, and each keeps the
-union in DATA-DIR/tokens.json. So it reaches members that join, also those that joined with an earlier release.
+A *token* is an --initial-cluster-token, and a *founder* is a member with which the cluster began.
+
+Most clusters have one token. There are more if a restore or an added member had another one, and any of them may be in
+the settings of a machine that loses its disk. Members append the set to the membership that they send, and each keeps
+the union in DATA-DIR/tokens.json. So it reaches members that join, also those that joined with an earlier release.
 
 An empty node takes a set without its token as proof of a foreign cluster (cluster/ipc/sighting.py). A member therefore
 sends none until it has a founder's token. Losing the file is harmless for the same reason.

@@ -5,6 +5,11 @@ Example: members 1 and 2 of three hold a committed entry. Member 2 loses its dis
 With the vote of 2, member 3 becomes the leader without the entry. And a founder that has lost its disk could begin a
 second cluster. So an empty member participates only when the evidence shows that this log is its first one.
 
+An *empty* member has never voted or acknowledged anything with its present log. A *founder* is a member whose ID comes
+from --initial-cluster, and not from a running cluster. An *introduction* is the message in which a member tells a peer
+the ID of its log. A peer *objects*, by the response REPLACED, if it has recorded another log for that member. A
+*sighting* is evidence of a running cluster, such as a message that was meant for another cluster or member.
+
 **Joining never admits a member that has lost a log.** Each log has a random ID, which a peer records before it responds
 to an introduction. An empty member joins once more than half of the other voters have recorded its log. Two such sets
 have a peer in common, which has recorded the first log and responds to the second with REPLACED. Learners and removed
@@ -106,15 +111,17 @@ def decide(evidence: Evidence, settings: Settings) -> Decision:
         return refusal
     if evidence.is_admitted or not evidence.is_empty:
         return Decision(Action.CONTINUE, Reason.PARTICIPATED)
-    if evidence.started:
+    if evidence.started:  # the peers that have responded that they have data
         return _join(evidence, settings)
     return _found(evidence, settings)
 
 
 def needs_new_id(evidence: Evidence, settings: Settings) -> bool:
-    """Whether a member with --auto-join can never participate under its present ID, whatever evidence follows: it is
-    barred from that ID, or it has derived the ID from --initial-cluster although it is told to
-    join an existing cluster."""
+    """Whether a member with --auto-join can never participate under its present ID, whatever evidence follows.
+
+    That is so if it has found that its cluster runs and cannot admit it with an empty log (`is_barred`). It is also so
+    if it has derived the ID from --initial-cluster, although it is told to join an existing cluster.
+    """
     return settings.auto_join and (evidence.is_barred or (settings.is_founder and settings.expects_cluster))
 
 

@@ -23,7 +23,10 @@ from cluster.replica.peers import KnownMembership
 
 def is_foreign(core: Raft, store: KnownMembership, received: KnownMembership) -> bool:
     """Whether the peer's membership `received` can't be part of this member's history, by the three rules in the module
-    docstring. `store` is the membership in this member's store, and the core's log must have all later changes."""
+    docstring. `store` is the membership in this member's store, and the core's log must have all later changes.
+
+    A membership's `base` is the index of its entry, and its `ids` include the removed members.
+    """
     configurations = core.log.configurations
     if received.base <= store.base:
         # The store has reached that index, so it must know all of the members. A first membership is not judged.
@@ -31,7 +34,7 @@ def is_foreign(core: Raft, store: KnownMembership, received: KnownMembership) ->
     # The log has a committed change at or after that index, which the store has yet to apply.
     if received.base <= configurations.since:
         return False
-    is_only_voter = [*core.voters] == [core.id] and configurations.next == NEVER
+    is_only_voter = [*core.voters] == [core.id] and configurations.next == NEVER  # and no change is pending
     return received.base <= core.commit or is_only_voter
 
 

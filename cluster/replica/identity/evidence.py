@@ -1,4 +1,4 @@
-"""The inputs of the decision (decision.py): a member's settings, and the evidence that it has gathered.
+"""The inputs of the decision whether a member may take part in Raft (decision.py): its settings, and its evidence.
 
 participation.py, lookout.py and auto_join/applicant.py add to the evidence, and none of them clears a finding. Two
 kinds of field can still lose information. A peer's newer response replaces its last one, and `clusters` has a limit.

@@ -165,7 +165,7 @@ class IdentityGuard:
         return self._lost_entries.screen(message)
 
     def on_introduction(self, introduction: Introduction, held: int) -> None:
-        """Respond to a peer's introduction. `held` is the last known durable index of its store."""
+        """Respond to a peer's introduction. `held` is the last known durable index of that peer's store."""
         self._participation.on_introduction(introduction, held)
 
     def handle(self, item: Input) -> None:
@@ -211,7 +211,7 @@ class IdentityGuard:
         self._ticks = ticks
         self._lost_entries.tick()
         self._log_check.tick(ticks)
-        if self._participation.applicant is None:  # a removed member that holds nothing applies again
+        if self._participation.applicant is None:  # an applicant does not stop when it is removed, but applies again
             self._changes.tick(ticks)
         self._second_cluster.tick(self._peers, has_leader=self._core.leader != 0)
 

@@ -41,7 +41,9 @@ class KnownClusters:
         """Store a sighting, if it adds information.
         Returns the cluster's relation to this node, judged by all of its sightings."""
         history_id = sighting.history_id
-        if not sighting.receiver and history_id in self._present:  # the node also asks callers that it does not list
+        # `receiver` is the ID that the cluster has for this node's address, and 0 in a response to this node's request.
+        # Keep the known one: the node also asks members that have called it, but are not in its --initial-cluster.
+        if not sighting.receiver and history_id in self._present:
             sighting = sighting._replace(receiver=self._present[history_id].sighting.receiver)
         judgement = relation(self._config, sighting)
         contact = Contact(sighting, self._token, judgement, confirms_token(self._config, sighting))
@@ -63,7 +65,7 @@ class KnownClusters:
         begin a new cluster."""
         config = self._config
         sighting = contact.sighting
-        if not sighting.receiver and not has_listed_address(config, sighting):  # a mistaken list has led to it
+        if not sighting.receiver and not has_listed_address(config, sighting):  # from an earlier --initial-cluster
             return None
         judgement = relation(config, sighting)
         if contact.own_token == self._token:
@@ -82,7 +84,8 @@ class KnownClusters:
         return True
 
     def _forget_surplus(self) -> None:
-        """Beyond CONTACTS_MAX, forget one contact: the oldest with a foreign cluster, or else the oldest of all."""
+        """Beyond CONTACTS_MAX, forget the oldest contact with a foreign cluster. If none is foreign, forget the oldest
+        of all."""
         if len(self._contacts) > CONTACTS_MAX:
             history_id, token = min(
                 self._contacts, key=lambda key: self._contacts[key].relation is not Relation.FOREIGN

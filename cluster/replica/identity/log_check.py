@@ -1,4 +1,8 @@
-"""Checks that the log continues the store. Otherwise one of the two was lost or replaced. Pure."""
+"""Checks that the log continues the store. Otherwise one of the two was lost or replaced.
+
+The log *continues* the store if it reaches the store's last applied entry, and no entry is missing between the two. A
+store *attaches* when the apply process, which owns it, connects to the raft process. Pure.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,11 @@
 """Gathers evidence of running clusters for a founder without data, and logs why it founds none.
 
-Such a founder is empty, or has only restored --initial-backup. A member that an operator has restored, and one that has
-imported etcd's data, have no lookout. Evidence arrives in two ways: the members of a cluster send to every peer address
-that they know, and the lookout asks the listed members that do not respond to the introduction.
+A *founder* is a member whose ID comes from --initial-cluster. It is *admitted* when it may take part in Raft. Its
+*introduction* tells a peer the ID of its log. A *token* is an --initial-cluster-token.
+
+A founder without data is empty, or has only restored --initial-backup. A member that an operator has restored, and one
+that has imported etcd's data, have no lookout. Evidence arrives in two ways: the members of a cluster send to every
+peer address that they know, and the lookout asks those in --initial-cluster that do not respond to the introduction.
 
     a message for this member's ID   ──▶ `was_contacted`, stored in peers.json
     any other message or response    ──▶ a sighting. cluster/ipc/sighting.py tells whose cluster it is, and
@@ -151,7 +154,12 @@ class Lookout:
         return {id: tick for id, tick in ticks.items() if self._evidence.ticks - tick < self._silence_ticks}
 
     def _addresses(self, *, has_waited: bool) -> list[str]:
-        """The addresses to ask: those of other clusters' members, and of the listed members that are silent."""
+        """The peer addresses to which JOIN requests go.
+
+        They are those of other clusters' members that have called this node, and of the members of sighted clusters
+        that may be this node's own (`unknown`). If there is such a cluster, or with `has_waited`, the silent members in
+        --initial-cluster are asked too.
+        """
         unknown = doubts(self._evidence)
         members = [urls for id, urls in self._urls.items() if id in self._callers]
         members += [urls for sighting in unknown for urls in sighting.urls.values()]

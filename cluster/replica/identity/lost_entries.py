@@ -50,6 +50,7 @@ class LostEntries:
         must be valid, except that its commit index can be beyond the log.
         """
         core = self._core
+        # After an append has contradicted a committed entry, appends and read indexes are kept from the core.
         if m.term >= core.term and self._overwritten.withholds(m):
             return sign_of_life(m)
         is_append = m.type is MessageType.APPEND

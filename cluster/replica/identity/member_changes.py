@@ -11,7 +11,8 @@ still need this member's vote, or its confirmation that the removal is committed
 
 The member trusts a peer's report only after it has had no leader for longer than an election takes. The peer can be
 wrong: an operator may have restarted it with --force-new-cluster while it was partitioned from the others, which still
-work. A peer that says so is not trusted at all here: cluster/replica/identity/second_cluster.py decides. Pure.
+work. A peer that reports such a restart is not trusted at all here: cluster/replica/identity/second_cluster.py decides.
+Pure.
 """
 
 from __future__ import annotations
@@ -89,7 +90,7 @@ class MemberChanges:
         self._survivors.add(sender)
 
     def on_removed(self, sender: int, base: int) -> None:
-        """Handle a peer's report that this member was removed. `base` is the index of the peer's membership.
+        """Handle a peer's report that this member was removed. `base` is the log index of the peer's member list.
 
         If this member already knows of its removal, the report confirms that a remaining member knows too. Otherwise
         the report is believed only if the peer's membership is newer, and this member has had no leader for
@@ -126,6 +127,7 @@ def propose_change(raft: Raft, request: ChangeRequest, newest: int, applied: int
     if base != newest:
         return Refusal.OUTDATED
     learns = member in raft.configuration.learners
+    # A learner is promoted only once it has 90 % of the committed log.
     if kind is ChangeKind.VOTER and learns and raft.match(member) * 10 < raft.commit * 9:
         return Refusal.LEARNER_NOT_READY
     try:

@@ -3,8 +3,9 @@
     apply ──the store's membership──▶ ┐         ┌─▶ the connections, the metrics, and the parts that follow the members
     peers ──their newest one────────▶ ┴─ Peers ─┴─▶ peers and joining nodes: the newest one; a removed member: a notice
 
-cluster/replica/peers.py keeps the memberships. One of another history is never adopted
-(cluster/replica/identity/divergence.py). Changes are proposed in cluster/replica/identity/member_changes.py.
+cluster/replica/peers.py keeps the memberships. In the code, `base` is the index of a membership's log entry, and `data`
+is that entry's data. A membership of another *history*, a cluster with the same ID but a different log, is never
+adopted (cluster/replica/identity/divergence.py). Changes are proposed in cluster/replica/identity/member_changes.py.
 """
 
 from __future__ import annotations
@@ -68,11 +69,13 @@ class MemberExchange:
         proves that this member has lost a log."""
         core = self._core
         peers = self._peers
+        # The sender has appended the fingerprints of its cluster's tokens (cluster_tokens.py).
         if self._tokens is not None:
             data = self._tokens.learn(data)
-        if base > 0:
+        if base > 0:  # not the initial membership
             self._participation.on_sign_of_change()
         applicant = self._participation.applicant
+        # An empty member with --auto-join whose ID comes from --initial-cluster may have to apply for a new ID.
         if applicant is not None and self._participation.settings.is_founder:
             applicant.on_membership(read_membership(base, data))  # not adopted: only the first members can admit it
             return
@@ -98,8 +101,8 @@ class MemberExchange:
             self._link.send_removed(member, peers.newest.base)
 
     def _use_members(self) -> None:
-        """Pass the currently known members on to the admission, the metrics, the connections and the check for this
-        member's removal."""
+        """Pass the currently known members on to the decision whether this member may participate, the metrics, the
+        connections, and the check for this member's removal."""
         peers = self._peers
         self._participation.on_members_changed()
         self._metrics.keep(peers.urls)

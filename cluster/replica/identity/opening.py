@@ -2,6 +2,8 @@
 
 The guard decides about the member's *admission*: whether it may take part in Raft with this log. A *founder* has its ID
 from --initial-cluster. A member is *provisional* until it is admitted and its cluster has begun.
+
+With --auto-join, a provisional member may *apply*: its `Applicant` asks the running cluster to add it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Notices that the leader has other entries in the place of those that this follower has committed.
 
 That happens only if a majority has gone back to older copies than this member, and has elected a leader without it. The
-core takes committed entries to be equal in all logs. It would acknowledge the leader's, and serve another history.
+Raft core assumes that committed entries are equal in all logs. It would acknowledge the leader's entries, although this
+member's store has applied different ones.
 
     an append contradicts the log ──▶ suspected ──heartbeats at `stop_ticks` ticks──▶ LogLost
                                          └──a heartbeat commits that entry, or a new term──▶ healthy
@@ -25,7 +26,8 @@ class OverwrittenEntries:
         self._core = core
         self._stop_ticks = stop_ticks
         self.applied = 0
-        """The store's applied index when it attached. The core's commit index can be lower after a restart."""
+        """The store's applied index when the apply process connected to this one. The core's commit index can be lower
+        after a restart."""
         self._term = 0  # the following attributes are about this term
         self._index = 0  # of the entry that was contradicted; 0 without a suspicion
         self._has_new_heartbeat = False

@@ -1,4 +1,7 @@
-"""The error with which a member refuses to run, and the texts that tell the operator what to do. Pure."""
+"""The error with which a member refuses to run, and the texts that tell the operator what to do.
+
+A *sighting* is a message from a member of a running cluster, which shows this node that the cluster exists. Pure.
+"""
 
 from __future__ import annotations
 

@@ -5,7 +5,8 @@ as an old copy. Time can: if the old cluster has had a leader since the flag was
 stops only if it has had no leader since then, and the other voters are too few to have had one without it. Otherwise
 both clusters continue, and each names the other. cluster/startup/lost_member.py applies this rule before a start.
 
-The survivor sends the age of the removal, so the clocks of the two need not agree. Pure.
+The *survivor*, the member on which the flag was used, sends the age of the removal, so the clocks of the two members
+need not agree. Pure.
 """
 
 from __future__ import annotations

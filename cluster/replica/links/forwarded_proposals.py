@@ -1,7 +1,8 @@
 """Keeps copies of a proposal off the connection that has already taken it.
 
-Apply repeats a batch that has no result, because it cannot know whether the batch was lost. A connection that has not
-ended has lost nothing, so a copy on it would only lengthen the backlog that made the batch late.
+A proposal is a *batch* of writes from the apply process. Apply repeats a batch that has no result, because it cannot
+know whether the batch was lost. A connection that has not ended has lost nothing, so a copy on it would only lengthen
+the backlog that made the batch late.
 
 The IDs of proposals ascend (cluster/replica/loop/request_ids.py), and a batch is never applied after a later one of its
 process (cluster/apply/proposer/proposals.py). So the newest ID stands for all before it: each of those was either

@@ -1,4 +1,8 @@
-"""The raft process's I/O interface and its input types. cluster/replica/links/raft_link.py implements it. Pure."""
+"""The raft process's I/O interface and its input types. cluster/replica/links/raft_link.py implements it. Pure.
+
+cluster/ipc/peer_messages.py describes the messages that the `send_*` methods send, such as Introduction. The *core* is
+the Raft state machine (cluster/raft/), and a membership's `base` is the index of its log entry.
+"""
 
 from __future__ import annotations
 

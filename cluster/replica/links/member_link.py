@@ -7,7 +7,9 @@
 
 This member opens the *dialled connection* to the other's peer URL. It is *confirmed* once the other member has answered
 a *probe*, a PING with a random number. The *return path* is the connection that the other member has dialled, used in
-the opposite direction. Heartbeats and other small, urgent messages have a third, *express* connection.
+the opposite direction. The other member *offers* it by a flag in a probe. It is *proven* once that member has sent an
+*introduction* on it, with the random ID that is recorded for its log. Heartbeats and other small, urgent messages have
+a third, *express* connection.
 
 One of the first two is the *carrier*, which takes all messages that do not go express. It is left only when it has
 failed or is empty, because a message that overtakes entries or proposals causes copies of them. Dialling and probing

@@ -66,8 +66,9 @@ class Pong(NamedTuple):
 
 
 class VerifyTicket(NamedTuple):
-    """Asks whether the receiver's node has issued `ticket`, which a caller has presented to `sender` to fetch a
-    snapshot in the receiver's name (snapshot_relay.py). If so, the receiver returns `number` in a TicketVerified."""
+    """Asks whether the receiver's node has issued `ticket`, a proof of identity. A process has presented it to `sender`
+    to fetch a snapshot in the receiver's name (snapshot_relay.py). If the ticket is genuine, the receiver returns
+    `number` in a TicketVerified."""
 
     sender: int
     number: int
@@ -130,8 +131,8 @@ def decode_sighting(kind: int, history_id: int, sender: int, to: int, head: byte
     if isinstance(item, Members):
         roster = pb.Membership.FromString(configuration.decode(body, joins=True)[1])
         return from_roster(sender, history_id, to, roster)
-    # Founders also send these two messages before their first election. Only an index beyond that of a freshly restored
-    # log shows that their cluster has begun.
+    # The first members of a new cluster also send DurableIndex and PRE_VOTE before their first election. Only an index
+    # beyond that of a freshly restored log shows that their cluster has begun.
     has_begun = True
     if isinstance(item, DurableIndex):
         _, durable, _ = item

@@ -8,11 +8,13 @@ reordering, and no message is sent on both. A message that the express connectio
 
 The express connection is closed when the connection that carries the entries is lost, and is opened again once the main
 one has worked for a probation time. Otherwise heartbeats would keep a leader in office whose entries never arrive, for
-example on a path that drops large packets. It also waits for a message of the peer's core, so a peer that has not
-joined a cluster yet sees one connection of each member, as cluster/replica/identity/decision.py expects.
+example on a path that drops large packets. It is also not opened before a Raft message has come from the peer, so
+a peer that has not joined a cluster yet sees one connection of each member, as cluster/replica/identity/decision.py
+expects.
 
 Each connection resolves the member's name by itself, and DNS servers can disagree. So the express connection carries
-messages only after its own probe has confirmed it (cluster/replica/links/peer_probe.py).
+messages only after its own *probe* has *confirmed* it: a PING with a random number was sent on it, and the intended
+member has returned that number (cluster/replica/links/peer_probe.py).
 """
 
 from __future__ import annotations
@@ -49,7 +51,8 @@ class PeerConnections:
     """The main and the express connection that this member dials to one peer. Times are seconds of a monotonic clock.
 
     Args:
-      dealer: describes the main connection, which is offered as a return path unless it discards its input.
+      dealer: the socket options of the main connection. Unless they discard its input, the peer is told that it may
+        send on this connection too, while this member's peer URL does not lead here (return_path.py).
       ping_head: the header of a PING to the member.
     """
 

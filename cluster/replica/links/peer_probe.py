@@ -23,8 +23,11 @@ REPEAT_SECONDS: Final = 5.0
 
 
 class Probe:
-    """Confirms that one connection leads to the intended member. `head` is the header of a PING to the member, and
-    `flags` are further bits of its number. Times are seconds of a monotonic clock."""
+    """Confirms that one connection leads to the intended member. Times are seconds of a monotonic clock.
+
+    `head` is the header of a PING to the member. `flags` are bits to set in the PING's number, such as OFFERS_RETURN,
+    which tells the member that it may also send on this connection.
+    """
 
     def __init__(self, sockets: Sockets, head: bytes, flags: int = 0) -> None:
         self._sockets = sockets

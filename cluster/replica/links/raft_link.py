@@ -1,5 +1,11 @@
 """The link of the raft process to its peers and to this node's apply process, over ZeroMQ. cluster/ipc/transport.py has
-the parts that all links share. A malformed message from a peer is counted and dropped here."""
+the parts that all links share. A malformed message from a peer is counted and dropped here.
+
+Small, urgent messages to a peer take a second, *express* connection, so that they do not wait behind entries. A *probe*
+is a PING that tests whether a dialled connection leads to the right member. While a peer's URL does not lead to it,
+this member sends on the connection that the peer has dialled, its *return path*. In an *introduction*, a member tells a
+peer the random ID of its log. A *ticket* proves that a snapshot request comes from the member that it names.
+"""
 
 from __future__ import annotations
 
@@ -81,8 +87,9 @@ def _in_range(time_ns: int) -> int:
 class RaftLink:
     """Links the raft process to its peers and to this node's apply process.
 
-    cluster/ipc/peer_protocol.py defines the header of a peer message. The core never gets a
-    message that is for another history (NodeConfig.history_id) or member, comes from an unknown one, or is malformed.
+    cluster/ipc/peer_protocol.py defines the header of a peer message. The core never gets a message that is malformed,
+    has an unknown sender, or is for another member or history. A *history* is the cluster's ID combined with that of
+    the snapshot from which it was restored, if any.
     """
 
     def __init__(self, node: NodeConfig, metrics: RaftMetrics, wal_fd: int) -> None:
@@ -329,7 +336,7 @@ class RaftLink:
 
         All peers are pinged every PING_SECONDS, and when this machine's wall clock steps: after a suspension, the
         readings of their clocks are outdated. A peer is also pinged at every tick if it sends messages but has never
-        answered a ping, or if its link needs a response to switch connections (`MemberLink.awaits_empty_return`).
+        answered a ping, or if its link needs a response to leave the return path (`MemberLink.awaits_empty_return`).
         """
         now = time.monotonic()
         own = _own_offset()

@@ -6,7 +6,8 @@
     INTRODUCTION, with the ID of its log ───────────────▶ compares it with the recorded ID (participation.py)
                                                     ◀──── INTRODUCED; if the IDs are equal, all other messages too
 
-Releases that discard the input of their connections make no offer, so nothing is sent to them this way.
+Such a connection is a *return path*. Releases that never read from the connections they dial make no offer, so
+nothing is sent to them this way.
 
 Anyone at an unauthenticated peer port can claim a member's ID, and must not get the member's entries or confirm its
 snapshot tickets (snapshot_relay.py). The ID of its log is the proof: it is random, and is sent only to other members.

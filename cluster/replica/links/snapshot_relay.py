@@ -9,10 +9,10 @@ authenticates to the apply process with the node's internal token (cluster/apply
 
 The requester must prove that it is the member that it claims to be, because a snapshot holds every key and the password
 hashes. The fetcher presents a ticket that only the processes of its node can create. This process sends the ticket and
-a random number to that member, at its peer URL or on a proven return path (cluster/replica/links/return_path.py), and
-starts the transfer when the member returns the number. An unauthenticated client at the peer port gets nothing, unless
-it can read or intercept the member's traffic, or has introduced itself before the member ever did. Peer TLS protects
-against both.
+a random number to that member, and starts the transfer when the member returns the number. They go to the member's peer
+URL, or over a connection that the member has dialled and on which it has proved its identity (return_path.py). An
+unauthenticated client at the peer port gets nothing, unless it can read or intercept the member's traffic, or has
+introduced itself before the member ever did. Peer TLS protects against both.
 """
 
 from __future__ import annotations

@@ -3,8 +3,10 @@
     log   1 ........ applied ........ fed ........ applicable ........ last
                      |-- the window --|--- next ---|
 
-Only entries that are committed and on this member's disk are sent. A store must never be ahead of its log. Entries
-that wait for a slow disk are announced earlier, so that leases are renewed and watches can move meanwhile.
+A *session* begins each time an apply process attaches to raft.
+
+Only entries that are committed and on this member's disk (*applicable*) are sent. A store must never be ahead of its
+log. Entries that wait for a slow disk are announced earlier, so that leases are renewed and watches can move meanwhile.
 Pure.
 """
 

@@ -30,7 +30,8 @@ class ApplySession:
     """The raft process's session with the attached apply process.
 
     Args:
-      first: session numbers follow this one. It comes from the epoch, so they differ from those of earlier processes.
+      first: session numbers follow this one. It comes from the epoch of this raft process, so they differ from those
+        of earlier raft processes.
       nonce: makes the request IDs unique even if an epoch repeats (request_ids.py).
     """
 
@@ -45,8 +46,9 @@ class ApplySession:
         self.number = first
         self.is_attached = False
         self.silent_ticks = 0
-        """The ticks since apply's last `Applied` report, which also serves as its heartbeat. `has_old_members` and
-        `is_store_impaired` are from that report."""
+        """The ticks since apply's last `Applied` report, which also serves as its heartbeat. That report also says
+        whether another member runs a release without client sessions (`has_old_members`), and whether the store is
+        damaged or its disk is full (`is_store_impaired`)."""
         self.has_old_members = False
         self.is_store_impaired = False
 

@@ -33,7 +33,7 @@ class LogRetention:
         return True
 
     def rewind(self, applied: int) -> None:
-        """Lower this member's durable index to at most `applied`, the applied index of a store that has just attached.
+        """Lower this member's durable index to at most `applied`, the applied index of a newly opened store.
         A store that replaces a damaged one can be older than it."""
         self._durable[self._own] = min(self.durable(self._own), applied)
 

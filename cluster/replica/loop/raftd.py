@@ -25,6 +25,8 @@ exits only when terms and votes have used up the space reserved for them (Exit.N
 a limit (log_retention.py). A member that lacks more gets a snapshot of the store (snapshots.py).
 
 The file has this order: the turn with its four steps, the inputs of step 1, the release of entries, and the tick.
+
+The calls of `hit` are failpoints, which do nothing unless they are switched on.
 """
 
 from __future__ import annotations
@@ -339,6 +341,7 @@ class Raftd:
 
     def _on_applied(self, report: Applied) -> None:
         self._apply.on_report(report)
+        # The store has a newer format, so releases without client sessions must get no more entries.
         if report.is_upgraded:
             self.link.require_sessions()
         self._feed.applied(report.upto)
@@ -401,12 +404,13 @@ class Raftd:
         self._health.report(self._ticks, self.link.stuck_peers(), self._retention.durable)
 
     def _look_ahead(self) -> None:
-        """Send apply a preview of the entries that a slow disk holds up, whether a follower's or this member's. Apply
-        needs it to keep renewing leases (cluster/apply/leases/lookahead.py), and to warn watches of a coming compaction
-        (cluster/apply/watch_feed.py)."""
+        """Send apply a preview of the entries that a slow disk holds up, be it a follower's disk or this member's.
+        Apply needs it to keep renewing leases (cluster/apply/leases/lookahead.py), and to warn watches of a coming
+        compaction (cluster/apply/watch_feed.py)."""
         delayed = self.core.delayed_reads() if self.core.leader == self.core.id else []
         if delayed:
-            # The newest read has the highest bound, so its preview covers the earlier reads too.
+            # A read's bound is the highest index that a follower may already have committed. The newest read has the
+            # highest bound, so its preview covers the earlier reads too.
             context, bound = delayed[-1]
             self._feed.announce(bound)
             self._apply.report_delay(context, bound)

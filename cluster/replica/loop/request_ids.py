@@ -3,6 +3,8 @@
     apply (epoch e) ── request n ──▶ raft ── id of (e, n) ──────▶ core, leader
     apply (epoch e) ◀── reply n ──── raft ◀── the same id ─────── dropped if apply has another epoch by then
 
+An *epoch* is a number that each new process of a data directory gets, and a *nonce* is a random number.
+
 Each apply process numbers its proposals, read index requests and membership changes from 1. A reply can outlive the
 process that made the request: it waits in the core or in a connection between members. If it were mistaken for a reply
 to the successor's request of the same number, it would reject a batch that is then applied, or confirm reads with an

@@ -14,6 +14,8 @@ recovered. Any member's store holds only committed entries, so it fetches from a
 snapshot that its log continues, even one that is older than its store. A log that begins at entry 1 continues the empty
 store. The log loses nothing by this, so the member keeps every promise that it has made in Raft.
 
+A *session* is the time for which one apply process is *attached* to raft with its store.
+
 The old store stays until Install. From then until the new store attaches, the log releases nothing that it needs. Pure.
 """
 
@@ -62,7 +64,7 @@ class Snapshots:
         self._link = link
         self._peers = peers
         self.damaged = False
-        self._stalled = False
+        self._stalled = False  # the damaged store applies no more entries
         self.installing = NEVER
         """The index of the snapshot that apply was told to install in this session; NEVER if there is none. The log
         must keep the entries after it."""
@@ -119,7 +121,8 @@ class Snapshots:
             # Without a leader, a source may not know that the entries which the snapshot needs are committed.
             for member in members:
                 core.announce_log_start(member)
-        if peers.newest.base > core.log.last_index:  # a snapshot that restarts the log must have the current membership
+        # A snapshot that restarts the log must have the current membership, whose entry has the index `base`.
+        if peers.newest.base > core.log.last_index:
             index = peers.newest.base
         sources = [Source(id, peer_address(url)) for id in members for url in peers.urls[id].split(",")]
         if sources:

@@ -56,8 +56,8 @@ class MonitoringServer:
         self._restarts = restarts
         self._urls = [*config.listen_metrics, f"unix://{metrics_socket_path(config.run_dir)}"]
         self.listeners = [_listen(url, config.reuse_port) for url in self._urls]
-        # The metrics have taken the native port's default number. Native clients still dial it on loopback, so listen
-        # there too, to tell them the new address.
+        # If the metrics have taken the native port's default number, and the native port was free to move elsewhere,
+        # native clients still dial the old number on loopback. So listen there too, to tell them the new address.
         is_displaced = any(url.endswith(f":{NATIVE_PORT}") for url in config.listen_metrics)
         if is_displaced and "listen-native-url" in config.movable_ports:
             with contextlib.suppress(OSError):  # usually the metrics port itself has the address

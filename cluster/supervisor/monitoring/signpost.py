@@ -2,7 +2,7 @@
 
 kubeadm serves etcd's metrics on port 2381, the default endpoint of native clients. The native port then moves, and this
 is how those clients find it (kvorum/keys.py). Only as much of ZMTP 3.0 (rfc.zeromq.org/spec/23) is implemented as it
-takes to fail a Hello, also on a port that otherwise has TLS.
+takes to fail the client's first call (Hello), also on a port that otherwise has TLS.
 """
 
 from __future__ import annotations

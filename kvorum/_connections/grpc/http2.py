@@ -154,9 +154,9 @@ class Http2:
     async def keep_alive(self) -> None:
         """Ping the server whenever it has been silent, and raise TimeoutError if it stays so.
 
-        Any frame counts as a response, because on a slow link the acknowledgement waits behind the responses. An idle
-        connection is checked too, or the next write, such as the release of a lock, would go to a member that has long
-        been dead.
+        Any frame counts as a response, because on a slow link the ping's acknowledgement waits behind the responses to
+        calls. An idle connection is checked too, or the next write, such as the release of a lock, would go to a member
+        that has long been dead.
 
         The ping is an empty SETTINGS frame, which every server must acknowledge. etcd closes a connection that sends
         PING frames without a call, or more often than --grpc-keepalive-min-time.

@@ -36,7 +36,7 @@ async def is_reliable(connection: Http2) -> bool:
     try:
         members = await connection.unary(METHODS[Method.MEMBER_LIST].path, b"", (), limited=False)
         if not pb.MemberListResponse.FromString(members).header.member_id:
-            return False  # the gRPC proxy
+            return False  # no member ID: this is etcd's gRPC proxy
         status = await connection.unary(METHODS[Method.STATUS].path, b"", (), limited=False)
     except (errors.UserEmpty, errors.PermissionDenied):
         return True  # the unreliable, older versions need no login for these calls

@@ -1,6 +1,6 @@
 """Lease renewals. gRPC has only a stream for them, and opening one costs far more than a renewal.
 
-So the renewals that the channel sends together share a stream, which ends with their last response. Keeping it open
+So the renewals that the client sends together share a stream, which ends with their last response. Keeping it open
 would save little more, and a late response could then pass for that of a later renewal of the same lease.
 """
 

@@ -180,7 +180,8 @@ class _Worker:
             self._task.cancel()
 
     async def _serve(self) -> None:
-        """Dial, and pass the queued records to a Bridge. A mistake in the settings becomes the error of Hello."""
+        """Dial, and pass the queued requests to a Bridge, which translates them into gRPC calls. A mistake in the
+        settings becomes the error of the client's first request, Hello."""
         try:
             connection = await dial(self._url, self._rotation)
         except Misconfigured as mistake:

@@ -1,8 +1,8 @@
 """The errors with which a gRPC call can end, also if a proxy ends it and gives no gRPC status.
 
 gRPC's tables map HTTP statuses and RST_STREAM codes to its own codes. Here a code also says whether a write can have
-been applied (kvorum.errors), and only UNAVAILABLE makes a read go on. So all that an outage behind a proxy can cause
-is UNAVAILABLE and ambiguous: a status of 500 or more, a response without trailers, and every RST_STREAM.
+been applied (kvorum.errors), and only UNAVAILABLE makes the client retry a read. So all that an outage behind a proxy
+can cause is UNAVAILABLE and ambiguous: a status of 500 or more, a response without trailers, and every RST_STREAM.
 """
 
 from __future__ import annotations

@@ -42,8 +42,8 @@ async def range_stream(
 async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> AsyncGenerator[bytes, None]:
     """Yield the encoded parts of a range: from RangeStream or, if the server lacks that, from paged Range calls.
 
-    If the auth token is refused between two pages, the last item is SUSPENDED and a RangeResponse with the next key, so
-    that the channel can go on from there with a new token.
+    If the auth token is refused between two pages, the last item is the marker byte SUSPENDED followed by a
+    RangeResponse with the next key, so that the channel can go on from there with a new token.
     """
     latest_part = b""
     try:
@@ -76,6 +76,7 @@ async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> Async
                 raise
             raise errors.Unavailable(error.text) from None  # the stream as a whole must not begin again
         except errors.Refused as error:
+            # Suspend only after the first page, and only if a new auth token may overcome the refusal.
             if totals is None or not renews(error, b""):
                 raise
             totals.kvs.add(key=request.key)

@@ -3,7 +3,7 @@
 Each field is cut out of the text by its own pattern, so their order is free, and nothing may be left over. General
 parsers such as dateutil are not used because they guess: the order of day and month, an unknown zone, a repeated hour.
 
-The message of a ValueError continues a sentence that begins with the text.
+The message of a ValueError, such as "is before 1970", continues a sentence that begins with the parsed text.
 """
 
 from __future__ import annotations

@@ -38,7 +38,7 @@ CANCEL_SECONDS = 1.0
 async def run(
     client: AsyncClient, steps: Steps[T], undo: Callable[[], None] | None = None, *, shielded: bool = False
 ) -> T:
-    """Run a recipe in this task, and return its result. Calls `undo` before it raises.
+    """Run a recipe in this task, and return its result. Before any exception is raised, `undo` is called.
 
     If the task is cancelled, raises CancelledError when the recipe has ended.
 

@@ -7,8 +7,9 @@
     the membership lists the applicant ─▶ it restarts under the new ID (cluster/datadir/provisional.py)
     its store has caught up ── ChangeRequest ─▶ the leader promotes it
 
-An empty member first runs under the ID that --initial-cluster gives it, and founds a cluster only if all listed members
-are empty (cluster/replica/identity/decision.py). It applies once it knows that it cannot be admitted under that ID.
+An *empty* member has never voted or stored an entry. It first runs under the ID that --initial-cluster gives it, and
+founds a cluster only if all listed members are empty (cluster/replica/identity/decision.py). It becomes an applicant
+once it knows that it cannot be admitted under that ID.
 
 Each step is an ordinary change of one member, which a quorum commits, and the new member has an ID that was never used.
 So Raft's own argument covers everything, also an old disk that returns: that is a removed member. The consent protects

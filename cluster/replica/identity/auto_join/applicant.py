@@ -3,6 +3,9 @@
 The member sends all members an *application* to be added under a new ID. Once a majority of the voters consents, with
 the leader among them, it marks the application as *approved*, and the leader changes the membership. Before that, the
 member is *barred*: it records durably that it must never participate under its present ID.
+
+A membership's `base` is the index of its log entry, which is 0 for the cluster's first membership. A *sighting* is a
+message that shows a running cluster.
 """
 
 from __future__ import annotations
@@ -64,8 +67,8 @@ class Records(Protocol):
 
 
 class Applicant:
-    """Applies for a new ID on behalf of a provisional member (cluster/datadir/provisional.py), until that is admitted
-    or has a new identity.
+    """Applies for a new ID on behalf of a member that has never participated (cluster/datadir/provisional.py), until
+    its peers admit it or it has a new identity.
 
     It adds one thing to `evidence`: that the member is barred from its present ID. `new_id` is random, and the same
     after a restart.
@@ -114,7 +117,7 @@ class Applicant:
         self._ticks += 1
         if self._is_accepted:
             return
-        if self._evidence.has_objection:
+        if self._evidence.has_objection:  # a peer has known this member with data that it no longer has
             self._bar()
         responses = self._collect()
         newest = max(responses, key=lambda response: (response.membership.base, response.is_leader), default=None)

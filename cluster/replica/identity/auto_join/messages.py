@@ -3,6 +3,10 @@
 Application   | u64 applicant | u64 token | u8 is_approved | u64 cluster | u64 base | peer URLs, separated by commas |
 Response      | u64 applicant | u64 sender | u64 cluster | u64 snapshot | u64 base | u8 consent | u8 is_leader |
               | the membership, as the data of its entry |
+
+An *applicant* is a member without data that asks to be added under a new ID (--auto-join). `token` is a hash of its
+cluster token. `base` is the log index of a membership, and `snapshot` the ID of the snapshot from which the cluster was
+restored, if any.
 """
 
 from __future__ import annotations

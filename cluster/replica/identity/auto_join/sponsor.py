@@ -1,5 +1,10 @@
 """A running member's side of --auto-join: it judges applications and, as the leader, makes the changes. As a learner,
-it asks for its own promotion."""
+it asks for its own promotion.
+
+An *application* is the request of an empty member, the *applicant*, to be added to the cluster. It may replace a
+*silent* member at its own peer URL, one that this member no longer hears from. `peers.newest` is the newest membership
+that this member knows, and a membership's `base` is the index of its log entry.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,7 @@ NO_REQUEST = 0
 
 class Policy(NamedTuple):
     """The settings and cluster IDs by which this member judges applications.
-    `token` is the result of `token_digest`."""
+    `token` is a hash of --initial-cluster-token, or 0 if that is not set."""
 
     is_enabled: bool = False
     learners_max: int = 1
