@@ -109,7 +109,7 @@ class Maintenance:
         keyspace = self._keyspace
         node = self._node
         raft = self._raft.status
-        mark = self._raft.high_water  # the newest entry and term that responses can have revealed, even before a crash
+        mark = self._raft.high_water  # how far this member is known to have applied, even before a restart
         is_learner = self._raft.is_learner
         if is_learner is None:
             raise errors.Unavailable("kvorum: this member has not heard from its cluster yet")

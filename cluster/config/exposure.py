@@ -41,7 +41,7 @@ class Port(NamedTuple):
 
 def restrict(config: NodeConfig) -> NodeConfig:
     """A copy of `config` in which the default native and metrics listeners admit no client that etcd would refuse."""
-    # `movable_ports` has the settings that the operator has left at their defaults.
+    # `movable_ports` has the settings of kvorum's own listeners that the operator has neither set nor advertised.
     if config.curve is None and "listen-native-url" in config.movable_ports and _bypasses_etcd(config):
         config = config._replace(curve=Curve(f"{config.data_dir}/{NODE_KEY_NAME}"))
     if "listen-metrics-urls" in config.movable_ports:

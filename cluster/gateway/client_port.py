@@ -14,8 +14,8 @@ renewals on to the leader. Otherwise a slow disk would cost the leases of every 
 A TCP balancer avoids only a closed port, but a liveness probe kills the member behind one. So the port closes where
 etcd would have exited, and stays open during trouble that passes by itself.
 
-A member that cannot serve first *redirects* new calls to the other members. If its trouble lasts, it *has left*, and
-also ends its streams. It *waits* while it has not joined its cluster or got its data yet.
+A member that cannot serve while the others can first *redirects* new calls to them. If its trouble lasts, it *has
+left*, and also ends its streams. It *waits* while it has not joined its cluster or got its data yet.
 
 The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """

@@ -4,7 +4,7 @@ A *history* is the life of one cluster between two restores, and its *generation
 *pieces* are snapshot files, a *manifest* that describes each of them, *segments* (batches of changes), and a *head*
 that records how far the segments reach. A *chain* is a snapshot and the segments that follow it without a gap. A
 *target* is the state that the user wants to read. *Retention* is the writer's removal of old chains. Two histories
-*conflict* if they overlap in time.
+*conflict* if they overlap in time, or have the same generation.
 
 Listing needs no private key. It is safe beside a running writer, because it reads in the opposite order of the writes:
 heads, then manifests, then snapshot files and segments. Whatever it has seen refers to objects that already exist.

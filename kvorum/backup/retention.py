@@ -77,7 +77,8 @@ class Stamp(NamedTuple):
 
 class Plan(NamedTuple):
     bases: list[Snapshot]
-    """The snapshots from before the period, oldest first. The newest intact one becomes the base."""
+    """The own history's snapshots with a plausible time before the period, oldest first. The newest intact one becomes
+    the base."""
     ended: set[History]
     """The other histories that were not written during the period."""
 

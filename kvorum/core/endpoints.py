@@ -17,8 +17,8 @@ failure of an endpoint that was not given and has never worked, the client retur
 ones. And the first dials get little time.
 
 That time limit does not grow while the client is idle, so it is the same for a client that calls once a minute. It
-starts near the duration of the quickest dial so far, and grows with the time lost in dials that have timed out, up to
-the dial timeout.
+starts a little above the duration of the quickest dial so far, but at no less than REDIAL_SECONDS. It grows with the
+time lost in dials that have timed out, up to the dial timeout.
 
 A connection that has timed out is not made again first, because its member may be silent. Only then do gRPC URLs get a
 short limit too: none of them is hidden, and the next member may be much farther away than the last.

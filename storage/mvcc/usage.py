@@ -49,7 +49,8 @@ def page(
     """One page of space usage in `ranges`, which are sorted and disjoint, from `cursor` on. It has the sums for each
     key or folder directly below the parent, whose name is `depth` bytes long.
 
-    If `largest` is positive, the response also lists that many of the page's biggest keys, and its first and last key.
+    If `largest` is positive, the response also lists that many of the page's biggest keys (at most LARGEST_MAX), and
+    its first and last key.
     """
     keys, following = _measure(engine, tombstones, ranges, cursor)
     response = pb.UsageResponse(cursor=following)
@@ -97,8 +98,8 @@ def _measure(
                 owner = row[:-12]
                 total = _Sum(row_keys.history_user_key(row))
                 keys.append(total)
-                # A key's newest row is live unless it is a deletion (an empty `head`), an unfinished compaction has
-                # already removed a newer change (`uncovered`), or a range tombstone has deleted the key.
+                # A key's newest row is live unless it is a deletion (an empty `head`), an earlier release's unfinished
+                # compaction has removed a newer change (`uncovered`), or a range tombstone has deleted the key.
                 if head and not (uncovered and is_uncovered(uncovered, row)) and not coverage.ended(row, head):
                     total.keys = 1
                     total.live = size

@@ -154,7 +154,7 @@ class Lessor:
         self._expire()
         now = self._clock()
         checkpoints = self._timer.checkpoints(now)
-        # If earlier checkpoints are overdue, even an empty batch helps: once it is applied, they no longer can be.
+        # Overdue checkpoints may be lost. Even an empty batch helps: once it is applied, no earlier one can be applied.
         if checkpoints or self._timer.checkpoints_overdue(now):
             number = self._checkpoint(checkpoints)
             self._timer.checkpoints_proposed(number, [id for id, _ in checkpoints], now)

@@ -87,7 +87,8 @@ class Reader:
         """Serve the read when the store is recent enough. Raises TooManyRequests.
 
         The read waits for a read index, unless it is `serializable` or the cluster has a single member. After a
-        restart, every read waits until the store has caught up with what this member had revealed before.
+        restart, every read waits until the recovery has ended (recovery.py), so that it sees no older state than this
+        member had revealed before.
         """
         if self._cancelled and caller.id in self._cancelled.get(caller.identity, ()):
             self.drop_cancelled()  # the ID is reused

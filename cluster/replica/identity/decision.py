@@ -7,8 +7,9 @@ second cluster. So an empty member participates only when the evidence shows tha
 
 An *empty* member has never voted or acknowledged anything with its present log. A *founder* is a member whose ID comes
 from --initial-cluster, and not from a running cluster. An *introduction* is the message in which a member tells a peer
-the ID of its log. A peer *objects*, by the response REPLACED, if it has recorded another log for that member. A
-*sighting* is evidence of a running cluster, such as a message that was meant for another cluster or member.
+the ID of its log. A peer *objects* if it has recorded another log for that member (the response REPLACED), or an entry
+that the member has lost. A *sighting* is evidence of a running cluster, such as a message that was meant for another
+cluster or member.
 
 **Joining never admits a member that has lost a log.** Each log has a random ID, which a peer records before it responds
 to an introduction. An empty member joins once more than half of the other voters have recorded its log. Two such sets

@@ -14,10 +14,10 @@ member trusts a peer that is not in its store's membership only after that peer 
 Otherwise it could acknowledge that peer's entries on the basis of its own, different ones.
 
 The *decision* (decision.py) is whether this member founds a cluster, joins one, waits or refuses to run. Each log has a
-random ID. A member is *empty* if it has never voted or stored an entry, and a *founder* if it may begin a new cluster.
-A founder without data has a *lookout*, which collects *sightings*: signs of a running cluster. With --auto-join, an
-*applicant* asks that cluster for a new member ID. A peer is *silent* until it has responded to the introduction, and
-*objects* if it has known this member with data that the member no longer has. Pure.
+random ID. A member is *empty* if it has never voted or stored an entry, and a *founder* if its ID comes from
+--initial-cluster. A founder without data has a *lookout*, which collects *sightings*: signs of a running cluster. With
+--auto-join, an *applicant* asks that cluster for a new member ID. A peer is *silent* until it has responded to the
+introduction, and *objects* if it has known this member with data that the member no longer has. Pure.
 """
 
 from __future__ import annotations
