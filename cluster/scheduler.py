@@ -11,8 +11,9 @@ was idle begins at its parent's `now`, the tag that was served last. So idleness
 waits only for the step in progress and for the first steps of other newcomers. A newcomer's step also advances `now`,
 so no stream of newcomers can starve a job. Costs are measured after the step, and need no estimate.
 
-**A turn** runs steps until they have cost TURN_SECONDS. It therefore exceeds that by less than one step, however many
-jobs wait, and whatever the process does outside of jobs (Raft's messages, keep-alives, probes) is never held up longer.
+**A turn**, one pass of the process's event loop, runs steps until they have cost TURN_SECONDS. It therefore exceeds
+that by less than one step, however many jobs wait, and whatever the process does outside of jobs (Raft's messages,
+keep-alives, probes) is never held up longer.
 
 cluster/serving/budget.py shares the memory. Pure: the caller supplies the clock.
 """

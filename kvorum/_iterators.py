@@ -86,6 +86,8 @@ class _Guard(Generic[G]):
 
 
 class GuardedGenerator(_Guard[Any], Generator[T, None, None]):
+    """A proxy of a generator. After an exception has finished the generator, the next read raises or restarts it."""
+
     def send(self, value: None) -> T:
         generator = self._usable()
         try:
@@ -93,7 +95,8 @@ class GuardedGenerator(_Guard[Any], Generator[T, None, None]):
         except StopIteration:
             raise
         except BaseException as error:
-            if not generator.gi_running:  # otherwise this is only a second reader
+            # If the generator still runs, this read overlapped another and was refused. The generator has not failed.
+            if not generator.gi_running:
                 self._failure = error
             raise
         return item
@@ -112,7 +115,8 @@ class GuardedAsyncGenerator(_Guard[Any], AsyncGenerator[T, None]):
         except StopAsyncIteration:
             raise
         except BaseException as error:
-            if generator.ag_frame is None:  # otherwise this is only a second reader
+            # A generator that still has its frame has not failed, as when this read overlapped another and was refused.
+            if generator.ag_frame is None:
                 self._failure = error
             raise
         return item

@@ -29,8 +29,8 @@ A name must have one type in a function, also in `except ... as name`: mypyc giv
 exception of another type is caught.
 
 Compiled and interpreted modules can use each other. A compiled module calls the functions of other compiled modules
-directly. It leaves some operations to the interpreter, and when a turn handles a single request, each of them misses
-the CPU's caches. So on the path of every request:
+directly. It leaves some operations to the interpreter, and when a turn of the event loop handles a single request, each
+of them misses the CPU's caches. So on the path of every request:
 
   - A constant is `Final`. Other global names are looked up in a dictionary.
   - A value is a dataclass with an `__init__` of its own. Creating one takes 50 ns; a named tuple takes 380, and a

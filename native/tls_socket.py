@@ -82,7 +82,8 @@ class TlsSocket(socket.socket):
     def check_origin(self, address: str) -> None:
         """Raise ConnectionAbortedError if the client's certificate names only hosts other than `address`.
 
-        This can wait for DNS.
+        This can wait for DNS, up to the socket's timeout, and raises the same error if that time runs out. A socket
+        without a timeout does not wait.
         """
         result = lib.tls_socket_origin(self._tls, address.encode())
         is_good = result == lib.TLS_ORIGIN_GOOD

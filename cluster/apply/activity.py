@@ -78,7 +78,8 @@ class Activity:
     def tick(self, tracker: CallTracker) -> None:
         """Log the tracker's slow calls, and move its counts into the current window when that is due.
 
-        Call it between two turns. Within a turn, the tracker has calls whose tokens and addresses are not known yet.
+        Call it between two turns of the event loop. Within a turn, the tracker has calls whose tokens and addresses are
+        not known yet.
         """
         calls, omitted = tracker.take_slow()
         for call in calls:

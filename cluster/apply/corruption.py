@@ -126,7 +126,7 @@ class CorruptionCheck:
 
     @property
     def busy(self) -> bool:
-        """Whether this member's hash is partly computed, so that the next turn has work to do."""
+        """Whether this member's hash is partly computed, so that the next turn of the event loop has work to do."""
         return self._steps is not None
 
     def tick(self, *, recovering: bool) -> None:

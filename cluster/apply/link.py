@@ -77,8 +77,8 @@ class ApplyLink:
     def _flush_to_watch(self) -> None:
         """Block until at most WATCH_BACKLOG_BYTES are queued for the watch process, or it stops reading.
 
-        A socket holds about 200 KiB, and is refilled only between turns. A busy apply process writes more than that in
-        a turn, so without this wait watchers would fall ever further behind.
+        A socket holds about 200 KiB, and is refilled only between turns of the event loop. A busy apply process writes
+        more than that in a turn, so without this wait watchers would fall ever further behind.
         """
         poller = self._sockets.poller
         queued = poller.queued_bytes(self._watch, self._watch_identity)

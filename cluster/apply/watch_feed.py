@@ -61,6 +61,7 @@ from storage.state import auth
 
 HOLD_TICKS: Final = 50
 READ_BYTES = 16 << 10
+"""The approximate size limit of one read of the history. A HistoryRequest can take several such reads."""
 SELECTED_READS_MAX = 8
 """The most unfinished reads of the history of selected key ranges that are kept between two requests.
 
@@ -252,6 +253,8 @@ class WatchFeed:
     def _history(self, request: HistoryRequest) -> History:
         """Read the changes from revision `request.first` on, in whole revisions, up to about `request.bytes_max`.
 
+        That limit covers the whole response, and each row counts ROW_BYTES toward it, in addition to its size.
+
         With a `selection` of key ranges, only their changes are read, and an unfinished read is kept for the next
         request. Compacted revisions that the sweep has not reached are read without the selection.
         """
@@ -261,8 +264,8 @@ class WatchFeed:
         changes: list[Change] = []
         covered = min(first - 1, head)  # the last revision that has been read completely
         size = 0
-        rows = 0
-        bytes_max = min(READ_BYTES, request.bytes_max)
+        rows = 0  # the changes that were read, plus the cost in rows of searching for the selected ones
+        bytes_max = min(READ_BYTES, request.bytes_max)  # the limit of each single read in the loop
         selected = self._selected.pop((request.selection, first), None)
         while covered < head and size + ROW_BYTES * rows < request.bytes_max:
             if request.selection and covered >= keyspace.compacted:
@@ -278,7 +281,8 @@ class WatchFeed:
                 try:
                     step_changes = keyspace.history(covered + 1, last, bytes_max, unswept=True, prev=self._prev)
                 except errors.Compacted:
-                    break  # only the first read can fail
+                    # Only the first read can fail: the others begin at later revisions, and no sweep runs meanwhile.
+                    break
                 covered = step_changes[-1].revision if step_changes else last
             changes += step_changes
             rows += len(step_changes)

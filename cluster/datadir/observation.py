@@ -84,7 +84,8 @@ class Observation(NamedTuple):
     """Whether a member with data has contacted this provisional one, and may still admit it
     (cluster/replica/identity/lookout.py)."""
     has_other_backup: bool = False
-    """Whether this provisional member has restored another --initial-backup or point than the settings name."""
+    """Whether the settings now name a different --initial-backup, or a different point in that backup, from the one
+    that this provisional member has restored."""
     content: tuple[str, ...] = ()
     """The entries that keep the data directory from being empty, apart from etcd's. Set only if there is no member."""
     wal_content: tuple[str, ...] = ()

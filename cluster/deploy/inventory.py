@@ -150,7 +150,7 @@ class Host:
 
     @property
     def archive(self) -> str:
-        """Where its backup agent writes, or "" if it has none."""
+        """Where its backup agent writes, or "" if there is no backup agent."""
         if self.backup_agent is None:
             return ""
         return self.backup_agent.get("BACKUP_ARCHIVE", f"{HOME}/archive").rstrip("/")

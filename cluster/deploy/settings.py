@@ -164,7 +164,7 @@ def like(other: Settings, name: str, address: str, advertised: str) -> str:
         if key.startswith(("listen-", "advertise-", "initial-advertise-")):
             host = address if key.startswith("listen-") else advertised
             values[key] = ",".join(dict.fromkeys(_moved(url, host) for url in listed(other, key)))
-    # If a port listens on another host than the one to advertise, it needs an explicit advertise setting.
+    # If a port listens on a host other than the one to advertise, it needs an explicit advertise setting.
     for listen, advertise in _ADVERTISED.items():
         urls = [url for url in listed(values, listen) if not is_loopback(host_of(url))]
         if advertise not in values and any(host_of(url) != advertised for url in urls):

@@ -126,8 +126,8 @@ class GatewayLink:
     def _take(self, socket: int, *, everything: bool) -> list[list[bytes]]:
         """Receive waiting frames from `socket`.
 
-        Unless `everything` is set, this takes half a megabyte or a single larger frame, so that a turn ends however
-        fast they arrive.
+        Unless `everything` is set, this takes half a megabyte or a single larger frame, so that a turn of the event
+        loop ends however fast they arrive.
         """
         if everything:
             return self._sockets.receive(socket)

@@ -1,4 +1,4 @@
-"""Tracks whether this member has a leader, and which streams must be closed when it has none.
+"""Tracks whether this member has a leader, and which streams must be closed when there is no leader.
 
     metadata hasleader: true ──▶ a new call or stream: rejected while there is no leader
                              ──▶ an open stream: ended when the member is cut off (cluster/serving/availability.py)

@@ -70,7 +70,8 @@ class Jobs:
 
     Each method's `id` is that of a connection or of one of its calls.
 
-    on_waited: called with the time from a job's wake-up to its step, measured between the beginnings of turns.
+    on_waited: called with the time from a job's wake-up to its step, measured between the beginnings of turns of the
+      event loop.
     """
 
     def __init__(self, scheduler: Scheduler, on_waited: Callable[[float], object]) -> None:

@@ -129,9 +129,10 @@ def _has_listed_id(config: NodeConfig, sighting: Sighting) -> bool:
 def _by_address(config: NodeConfig, sighting: Sighting) -> Relation:
     """The relation of a cluster to a node without a token, judged by the addresses in --initial-cluster.
 
-    The cluster is the node's own if it responded at a listed address, or has a member at one. Otherwise it has called
-    this node either by another name, or through an outdated DNS record, and the relation is UNKNOWN. It is FOREIGN once
-    the member that the cluster meant to call is seen running elsewhere, which proves the outdated record.
+    The cluster is the node's own if it responded at a listed address, or has a member at one. Otherwise its message,
+    addressed to its member `sighting.receiver`, has reached this node through an address that is not known to be
+    listed. That address may be an alias of this node, or an outdated DNS record, so the relation is UNKNOWN. It is
+    FOREIGN if `sighting.receiver` is also the sender: that member runs elsewhere, so the record is outdated.
     """
     if not sighting.receiver or has_listed_address(config, sighting):
         return Relation.OWN

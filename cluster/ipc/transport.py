@@ -149,7 +149,7 @@ class Sockets:
             refusals.log_reason(f"{what}: {reason}")
 
     def guard(self, socket: int, keys: ClientKeys, advice: bytes) -> GuardedPort:
-        """Accept only clients with these keys on a Router that uses CURVE."""
+        """Return a GuardedPort, which makes a Router that uses CURVE accept only clients with these keys."""
         return GuardedPort(self.poller, socket, keys, advice)
 
     def address(self, socket: int, identity: bytes) -> str | None:
@@ -186,7 +186,7 @@ class Sockets:
         return received
 
     def receive_clients(self, socket: int) -> list[ClientFrame]:
-        """Messages from clients, up to about the input limit of one turn."""
+        """Messages from clients, up to about the input limit of one turn of the event loop."""
         received: list[ClientFrame] = []
         size = 0
         more = self.readable(socket)

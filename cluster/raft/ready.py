@@ -3,8 +3,8 @@
     ready() ─▶ Ready ─┬─▶ messages, reads, ...            at once
                       └─▶ append ─▶ disk ─▶ appended() ─▶ the messages that waited for it, in the next Ready
 
-Each turn makes one `Ready` and at most one `Append`. They are not dataclasses, because mypyc leaves the __init__ of a
-dataclass to the interpreter. Pure.
+Each turn of the event loop makes one `Ready` and at most one `Append`. They are not dataclasses, because mypyc leaves
+the __init__ of a dataclass to the interpreter. Pure.
 """
 
 from __future__ import annotations

@@ -67,7 +67,7 @@ class Writes:
         self.in_flight: deque[Append] = deque()
         self.free_bytes = 1 << 62
         """The bytes that certainly fit on the disk.
-        The caller sets it before each turn's inputs; new entries reduce it."""
+        The caller sets it before the inputs of each turn of its event loop; new entries reduce it."""
         since = log.configurations.since
         self.unproven_change = since if max(hard_state.commit, log.first_index - 1) < since else NEVER
         """The index of the first membership change that is in force but not covered by the commit index on disk; NEVER

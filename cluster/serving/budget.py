@@ -302,7 +302,8 @@ class Budget:
     def turn(self) -> None:
         """Wake the jobs that have memory again, and choose the *first* response if there is none.
 
-        Above SIZES.unread_max, it also disconnects the largest holders. Call it after each turn's jobs and output.
+        Above SIZES.unread_max, it also disconnects the largest holders. Call it in each turn of the event loop, after
+        the jobs and the output.
         """
         if self.total.unread > SIZES.unread_max:
             self._disconnect_largest(SIZES.unread_max, {})

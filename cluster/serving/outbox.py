@@ -6,7 +6,8 @@
 
 A record is never dropped while its connection lives, and records stay in order. Jobs produce nothing for a full
 connection, and are woken when it has space again. The socket wakes the process then, but does not name the connection.
-So each turn retries some of the connections whose clients have read recently, and each tick retries all.
+So each turn of the event loop retries some of the connections whose clients have read recently, and each tick retries
+all.
 
 The *backlog* of a connection is what waits here and in its queue. It is charged to the connection as unread
 (cluster/serving/budget.py). Errors and other short responses cannot wait. A client that keeps causing them and does not

@@ -122,7 +122,7 @@ class WatchClients:
         """
         self.ticks = 0
         self.now = 0.0
-        """The time at which this turn began, in seconds."""
+        """The time at which this turn of the event loop began, in seconds."""
         self.oldest_task = 0.0
         """The time at which the oldest of the tasks that began in this turn was queued, in seconds; inf if none began.
 

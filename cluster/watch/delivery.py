@@ -18,8 +18,8 @@ falls behind the position of its scan. Every task of its bundle therefore first 
 the position that the scan had when the task was queued: the earlier tasks have sent all that precedes it.
 
 A task costs several times as much as sending one response. So a bundle of one watcher whose client has no task is sent
-its new changes directly, up to DIRECT_WORK in a turn. Large parcels get half of that, and only while no client has a
-task. A small event therefore does not wait for a step of each busy client.
+its new changes directly, up to DIRECT_WORK in a turn of the event loop. Large parcels get half of that, and only while
+no client has a task. A small event therefore does not wait for a step of each busy client.
 
 Queued parcels count against the memory budget. A bundle without room leaves its scan, and its watchers catch up when
 their client has worked off its tasks. So a client that doesn't read, or that has more watchers than its share of the

@@ -30,7 +30,8 @@ from native.call_meter import CallMeter
 Context = zmq.Context[zmq.Socket[bytes]]
 _now: Final = time.monotonic
 PIPE_BYTES = 128 << 10
-"""The bytes received from apply in one turn at which this process assumes that apply has filled the socket.
+"""The bytes received from apply in one turn of the event loop at which this process assumes that apply has filled the
+socket.
 
 It then does not pause. The value is below the buffer of a local socket (on Linux 208 KiB, including overhead).
 """

@@ -74,7 +74,7 @@ class RequestHandler:
         self.awaits_changes = False
         """Whether a request waits for changes that are in flight from apply."""
         self.oldest_request = 0.0
-        """The earliest arrival time of the requests that were served in this turn."""
+        """The earliest arrival time of the requests that were served in this turn of the event loop."""
         self._clients.serve_request = self._serve
 
     def retry_waiting(self) -> None:

@@ -37,7 +37,7 @@ from cluster.watch.delivery import Delivery
 from storage.keyspace import Change
 
 DELIVERY_BYTES: Final = 1 << 18
-"""The approximate size of the batches in which the changes that arrive in one turn are delivered."""
+"""The approximate size of the batches in which the changes that arrive in one turn of the event loop are delivered."""
 ACKNOWLEDGE_BYTES: Final = 1 << 18
 """The bytes of changes after which they are acknowledged without waiting for the next tick.
 
@@ -55,7 +55,8 @@ the fetch outpaces them.
 class ApplySession:
     """Passes the changes and the history that apply sends on to `delivery`.
 
-    The caller drops messages whose session is not `id`. `now` counts ticks.
+    The caller drops messages whose session is not `id`. `now` counts ticks. `epoch` is the number that the supervisor
+    gave this start of the watch process. Apply uses it to ignore a watch process that has been replaced.
     """
 
     def __init__(self, to_apply: Callable[[Message], None], delivery: Delivery, catch_up: CatchUp, epoch: int) -> None:

@@ -62,8 +62,8 @@ class _Attempt:
     began_at: float
     silent_at: float
     may_turn: bool
-    """Whether the dial may switch to gRPC if it fails. It is set once the endpoint's gRPC URL is known to lead to
-    another port than the native one that is being dialed."""
+    """Whether the dial may switch to gRPC if it fails. It is set once the endpoint's gRPC URL is known to lead to a
+    port other than the native one that is being dialed."""
     has_native_port: bool = False
     """Whether a lookup has named a native port."""
     silence_seconds: float = 0.0

@@ -159,7 +159,7 @@ def _without_http1(endpoint: str, greeting: bytes) -> NotFound:
 
 
 def _contradicts_lookup(connection: Connection, hello: bytes) -> bool:
-    """Whether the node that has responded to Hello is another process than the one that responded to the lookup.
+    """Whether the node that has responded to Hello is a different process from the one that responded to the lookup.
 
     `hello` is the batch with that response. False if there was no lookup, or if Hello has failed.
     """

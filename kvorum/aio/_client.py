@@ -277,7 +277,7 @@ class Client(BrowseMethods):
     """The comparisons and operations of kvorum.txn, as in python-etcd3."""
 
     def txn(self) -> Txn[Coroutine[Any, Any, results.TxnResult]]:
-        """Build a transaction: `await client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
+        """Return a transaction builder: `await client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
 
     def namespace(self, prefix: Key) -> Self:
@@ -472,23 +472,23 @@ class Client(BrowseMethods):
     # ---- watches
 
     def watch_response(self, key: Key, **options: Unpack[WatchOptions]) -> Responses:
-        """Watch a key or range, and iterate over WatchResponse objects.
+        """Return an async iterator that watches a key or range and yields WatchResponse objects.
 
         All events of a revision come in one response.
         """
         return Responses(self._watcher, Watch(key, **options))
 
     def watch(self, key: Key, **options: Unpack[WatchOptions]) -> Events:
-        """Watch a key or range, and iterate over events. `async with` starts and cancels the watch."""
+        """Return an async iterator over the events of a key or range. `async with` starts and cancels the watch."""
         return Events(self.watch_response(key, **options))
 
     def watch_prefix_response(self, prefix: Key, **options: Unpack[WatchOptions]) -> Responses:
-        """Watch every key that starts with `prefix`, and iterate over WatchResponse objects. See watch_response()."""
+        """Return an async iterator over the WatchResponse objects of all keys with `prefix`. See watch_response()."""
         key = set_prefix(options, prefix)
         return self.watch_response(key, **options)
 
     def watch_prefix(self, prefix: Key, **options: Unpack[WatchOptions]) -> Events:
-        """Watch every key that starts with `prefix`, and iterate over events. See watch()."""
+        """Return an async iterator over the events of every key that starts with `prefix`. See watch()."""
         key = set_prefix(options, prefix)
         return self.watch(key, **options)
 

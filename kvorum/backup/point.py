@@ -173,9 +173,10 @@ class Reading:
     def _check_index(self, marked: int, rest: Iterator[pb.Change]) -> None:
         """Raise Outside if the log index that the user has named belongs to a later revision than the target's.
 
-        `marked` is the log index of the entry that made the next revision, known from its time mark, or 0 if it has
-        none. In that case the log index of the next change without events in `rest`, the unread changes, serves as an
-        upper bound.
+        The named index is too late if it is at or after the entry that made the revision after the target's. `marked`
+        is that entry's log index, taken from its time mark, or 0 if the entry has no time mark. With 0, the check uses
+        an upper bound of the entry's index: the index of the next change without events in `rest` (the unread changes),
+        or one past the chain's end if there is no such change.
         """
         given = self._given_index
         if given is None or given <= self._index:

@@ -122,8 +122,9 @@ class _Run:
     bytes_at_snapshot: int = 0
     snapshot_wanted: str = ""
     snapshot_times: dict[str, float] = field(default_factory=dict)
-    """The time of each snapshot of the history, by name and by the cluster's clock, which can be wrong. For a snapshot
-    that this run took, it is the end of the upload. The next snapshot is due when none is recent."""
+    """The time of each snapshot of the history, keyed by the snapshot's name. The times come from the cluster's clock,
+    which can be wrong. A snapshot that this run took has the time at which its upload ended. A new snapshot is due when
+    none of these times is within the snapshot interval of `now`."""
     snapshot_seen_at: float = 0.0
     """When the run last took or noticed a new snapshot, by the monotonic clock."""
     chain: Chain | None = None

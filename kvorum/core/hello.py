@@ -60,7 +60,7 @@ def identity_of(hello: pb.HelloResponse) -> Identity:
 
 
 def is_other_node(expected: Identity | None, hello: pb.HelloResponse) -> bool:
-    """Whether the response to Hello is from another node than the expected one. False if none is expected.
+    """Whether the response to Hello is from a node other than the expected one. False if none is expected.
 
     The instance ID, which a node draws at random when it starts, is compared too, because two clusters with equal
     settings have equal cluster and member IDs.

@@ -114,7 +114,7 @@ class Etcd(Store):
 
     def _call_batch(self, method: Method, requests: Sequence[Message]) -> list[Any]:
         """Send the requests with retries, and return a response or a refusal for each. Raises Refused if etcd requires
-        a user and none was given, or if a response comes from another cluster than the earlier ones."""
+        a user and none was given, or if a response comes from a different cluster than the earlier responses did."""
         kind = _Kind(method, any(map(_is_large, requests)))
         responses = self._retry(kind, lambda api, seconds: api.calls(method, requests, seconds))
         for response in responses:

@@ -242,7 +242,7 @@ class Owners:
     def of_block(self, caller: Caller) -> QueueEntry | None:
         """The acquisition that the end of the caller's `with` block releases. None if it is released already.
 
-        A block can end in another thread or task than the one that entered it. It is then assumed to be the oldest open
+        A block can end in a thread or task other than the one that entered it. It is then assumed to be the oldest open
         block. If several blocks are open, the oldest has lost the lock, so a wrong guess releases no held lock.
         """
         block = self._block_of(caller)

@@ -46,9 +46,10 @@ class Service(BaseService):
         self._client = client
 
     def register(self, address: Key, *, metadata: Key = b"", ttl: int = 10) -> Instance:
-        """Register an instance until it is closed or its process dies. Clients see its address and `metadata`.
+        """Register and return an Instance, which stays registered until it is closed or its process dies.
 
-        The instance registers again if its key or its lease is lost. A dead one disappears after `ttl` seconds.
+        Clients see its address and `metadata`. The instance registers again if its key or its lease is lost. A dead one
+        disappears after `ttl` seconds.
         """
         return Instance(self._client, self.prefix + to_bytes(address), metadata, ttl)
 

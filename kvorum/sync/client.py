@@ -277,7 +277,7 @@ class Client(WatchMethods, BrowseMethods):
         return self.call(api.members())
 
     def txn(self) -> Txn[results.TxnResult]:
-        """Build a transaction: `client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
+        """Return a transaction builder: `client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
 
     def namespace(self, prefix: Key) -> Self:
@@ -488,7 +488,7 @@ class Client(WatchMethods, BrowseMethods):
             self._engine.wait(call)
 
     def pipeline(self) -> Pipeline:
-        """Queue many calls and read their responses later (kvorum.sync.pipeline)."""
+        """Return a Pipeline, which queues many calls and lets you read their responses later (kvorum.sync.pipeline)."""
         return Pipeline(self)
 
     def drive(self, timeout: float = 0.0) -> int:

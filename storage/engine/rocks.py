@@ -86,7 +86,7 @@ VIEW_PAUSE_SECONDS = 0.02
 
 
 class NotOurStore(ValueError):
-    """The directory holds a RocksDB store with another layout than this engine's."""
+    """The directory holds a RocksDB store whose layout differs from this engine's."""
 
 
 class RocksEngine:

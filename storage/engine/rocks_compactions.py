@@ -284,7 +284,10 @@ class Compactions:
             self._collection = self._thread.submit(self._collect, allowance // 2)
 
     def _begin_purge(self) -> None:
-        """Start to compact the first range whose deletion markers have wasted enough time to justify the cost."""
+        """Start to compact the first range whose deletion markers have wasted enough time to justify the cost.
+
+        A range is skipped unless the data to rewrite also fits into the free disk space, less the reserve.
+        """
         candidates = self.waste.candidates()
         tables = self._db.live_files() if candidates else []
         for candidate in candidates:

@@ -1,7 +1,8 @@
 """The versions of one key, newest first, in pages (storage.mvcc.pages).
 
-They are the key's changes from the compaction revision on. If it has none at that revision, the value that it had then
-follows. The *sweep*, which deletes compacted rows, leaves these, so the result does not depend on its progress.
+They are the key's changes from the compaction revision on. If the key has no change at that revision, the value that it
+had then follows. The *sweep*, which deletes compacted rows, leaves these, so the result does not depend on its
+progress.
 
 The changes are found in the key's `h` rows (storage.row_keys). A range tombstone, which deletes many keys as one
 change, has no such row: it is a deletion of the key if it is the first thing that happened to the key after a put.

@@ -213,7 +213,11 @@ def is_uncovered(uncovered: dict[bytes, bytes], change: bytes) -> bool:
 
 
 def is_ended(ending: dict[int, int], kv: bytes) -> bool:
-    """Whether the encoded KeyValue belongs to a lease that has ended (`RangeTombstones.ending`)."""
+    """Whether the encoded KeyValue belongs to a lease that has ended, and was written before that end.
+
+    `ending` maps each ended lease to the revision that ended it (`RangeTombstones.ending`). Only a KeyValue whose
+    mod_revision is below that revision counts as ended.
+    """
     lease = protobuf.lease_of(kv)
     if lease not in ending:
         return False

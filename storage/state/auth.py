@@ -128,8 +128,8 @@ NODE = "\0"
 """The pseudo user name under which a member's own processes act, for example towards the watch process. No real user
 can have it."""
 NOBODY = "\0\0"
-"""The pseudo user name under which the watch process knows a client whose certificate names no user. No real user can
-have it."""
+"""The pseudo user name under which the watch process knows a client that must have no permissions: its certificate
+names no user, or its user was deleted and added again after it logged in. No real user can have this name."""
 
 
 def packed(auth: Auth) -> bytes:
@@ -198,6 +198,10 @@ Row = TypeVar("Row", pb.User, pb.Role)
 def _written(
     batch: Batch, start: bytes, rows: Mapping[str, Row], changes: Mapping[str, Row | None]
 ) -> Mapping[str, Row]:
+    """Add the writes for `changes` to `batch`, under the key prefix `start`. A change of None deletes its row.
+
+    Returns the rows after the changes. `rows` itself is not modified.
+    """
     if not changes:
         return rows
     after = dict(rows)

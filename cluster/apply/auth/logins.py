@@ -44,7 +44,8 @@ from storage.state.auth import Auth
 
 PURGE_TICKS = 100
 CHECKED_MAX: Final = 16
-"""The most JWT checks in one turn. A check takes 0.1 to 0.2 ms, and any client can send forged tokens."""
+"""The most JWT checks in one turn of the event loop. A check takes 0.1 to 0.2 ms, and any client can send forged
+tokens."""
 RECHECK_TICKS: Final = 10
 """The minimum number of ticks between two checks of an invalid JWT in a slot. Other tokens cost only a look-up."""
 UNRESOLVED_MAX: Final = 4

@@ -59,7 +59,7 @@ LARGE_WAITING_MAX = 100
 This bounds the memory that unauthenticated clients hold.
 """
 TURN_TASKS = 4
-"""The most password tasks that one turn completes.
+"""The most password tasks that one turn of the event loop completes.
 
 Logins that need no hash end at once, but signing a JWT takes up to a millisecond.
 """

@@ -1,7 +1,7 @@
 """Measures client requests: their latency, and the time that reads spend in the store.
 
-Requests of one type that arrive in the same turn and complete in the same turn have the same latency. They are counted
-as one run, so a response costs an increment, and the clock and the histogram are used once per run.
+Requests of one type that arrive in the same turn of the event loop and complete in the same turn have the same latency.
+They are counted as one run, so a response costs an increment, and the clock and the histogram are used once per run.
 """
 
 from __future__ import annotations

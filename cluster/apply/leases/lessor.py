@@ -123,8 +123,8 @@ class Lessor:
 
     @property
     def busy(self) -> bool:
-        """Whether expired leases are waiting to be ended and the timer is not pausing, so that the next turn should
-        follow at once. False during a CORRUPT alarm."""
+        """Whether expired leases are waiting to be ended and the timer is not pausing, so that the next turn of the
+        event loop should follow at once. False during a CORRUPT alarm."""
         return self._timer.busy(self._clock()) and not self._keyspace.alarms.corrupt
 
     @property

@@ -77,7 +77,7 @@ class Reader:
         self.queued = 0
         """The number of reads that no longer wait for the store to catch up, but only for their job to start them."""
         self.now = session.clock()
-        """When this turn began."""
+        """When this turn of the event loop began."""
         calls.clients.on_gone.append(lambda client: self._drop(client, None))
         calls.clients.on_forget.append(self._forget)
 

@@ -65,7 +65,8 @@ class Recovery:
 
     @property
     def busy(self) -> bool:
-        """Whether the recovery has ended while requests are still held, so that the next turn should follow at once."""
+        """Whether the recovery has ended while requests are still held, so that the next turn of the event loop should
+        follow at once."""
         return self.active and bool(self._held) and not self._reads.recovering
 
     @property

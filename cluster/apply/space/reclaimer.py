@@ -33,7 +33,7 @@ from storage.mvcc.obsolete import obsolete
 from storage.state.alarms import NOSPACE
 
 STEP_CHANGES: Final = 500
-"""How many changes of the history one turn examines, to count what a compaction would free."""
+"""How many changes of the history one turn of the event loop examines, to count what a compaction would free."""
 RESOLUTION: Final = 1000
 """The precision with which savings are counted: in steps of the store's size divided by this number."""
 URGENT: Final = 0.8

@@ -1,4 +1,5 @@
-"""Collects the writes of a turn into log entries, and says whether they fit into their lane (write_queue.py).
+"""Collects the writes of one turn of the event loop into log entries, and says whether they fit into their lane
+(write_queue.py).
 
 A *lane* is a class of writes (short, long, or touching a key range) with its own limit on the *cost* in flight. The
 cost estimates the work of applying a write, in units of about one operation.

@@ -13,8 +13,9 @@ A method's definition (kvorum/wire.py) says who may call it, and its route (clus
 
 If auth is enabled, each call has a user (cluster/apply/auth/logins.py), and an ActFor record precedes that user's
 writes in the log. If a client's token comes from an entry that this member has not applied yet, all requests of the
-client are deferred until then. They are also deferred if a signed token arrives after this turn has reached its limit
-of signature checks, and if a request is valid only at a feature level that this member does not know yet.
+client are deferred until then. They are also deferred if a signed token arrives after this turn of the event loop has
+reached its limit of signature checks, and if a request is valid only at a feature level that this member does not know
+yet.
 
 A refusal can depend on this member's state (its quota, its backlog), because a refused request is not proposed and has
 no effect. The outcome of a proposed request is decided only when its entry is applied.

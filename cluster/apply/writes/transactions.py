@@ -1,4 +1,5 @@
 """Defers the validation of transactions to scheduler jobs, one for each connection, once a turn has used up its time.
+A turn is one pass of the event loop.
 
 A transaction has up to 128 operations to parse and check, and a gateway's frame can hold thousands of transactions.
 Other clients' requests in that frame, and in the next ones, would wait for all of them. Pure.

@@ -118,7 +118,7 @@ class WriteQueue:
     # ---- proposing
 
     def propose(self) -> None:
-        """Propose the writes of this turn, and the waiting ones that fit into their lane's window."""
+        """Propose the writes of this turn of the event loop, and the waiting ones that fit into their lane's window."""
         if self.waiting:
             arrived = min([self._release(lane) for lane in (SHORT, LONG, RANGED)])
             if arrived < float("inf"):

@@ -1,8 +1,8 @@
 """Serves the endpoints of cluster/serving/pages.py on the client port, as etcd does.
 
 The gateway never blocks. A page's query becomes a call to apply, and the response resumes the page's generator in a
-later turn; a timeout resumes it with a failure. Only the supervisor can collect all metrics, so a thread fetches them
-over a socket in the run directory, and `tick` delivers the results.
+later turn of the event loop; a timeout resumes it with a failure. Only the supervisor can collect all metrics, so a
+thread fetches them over a socket in the run directory, and `tick` delivers the results.
 """
 
 from __future__ import annotations

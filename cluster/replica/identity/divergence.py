@@ -1,4 +1,4 @@
-"""Detects that a peer's membership comes from another history than this member's log.
+"""Detects that a peer's membership and this member's log come from different histories.
 
 Two histories have the same cluster id if a founding member has lost its disk and bootstrapped again before any other
 member could reach it. Members exchange their newest committed membership, with the index of its entry (peers.py). A

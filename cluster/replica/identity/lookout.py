@@ -58,8 +58,9 @@ class Contacts(Protocol):
 
 
 class Lookout:
-    """Watches for running clusters on behalf of a founder with an empty log, until that is admitted, and adds its
-    findings to `evidence`. It begins with the findings that earlier starts have stored.
+    """Watches for running clusters on behalf of a founder with an empty log, until the founder is admitted.
+
+    It adds its findings to `evidence`, beginning with those that earlier starts have stored.
 
     Args:
       silence_ticks: for how long after a sighting another cluster counts as running.
