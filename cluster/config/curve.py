@@ -119,7 +119,10 @@ class ClusterKeys:
         return self.pairs[0]
 
     def refresh(self) -> None:
-        """Reread the current and the next key file. If one is unusable, keep its old pair and set `failure`."""
+        """Reread the current and the next key file. Sets `failure` if one is unusable.
+
+        An unusable next file keeps its old pair, and an unusable current file keeps both.
+        """
         # The next key is read first. In the other order, a rename between the two reads would hide it from both.
         upcoming = self.pairs[1:]
         failure = ""

@@ -96,6 +96,8 @@ def differences(owner: Owner, config: NodeConfig) -> list[str]:
             f"--initial-advertise-peer-urls {ignored}. It began at {','.join(owner.member.peer_urls)}, and only "
             f"`member update {owner.member_id:x}` gives it other peer URLs"
         )
+    # Another token does not change the cluster's ID. But the member shows it to its peers from now on
+    # (`with_recorded_identity`), and an empty node recognizes its cluster by the token.
     if is_explicit(config.initial_cluster_token) and config.initial_cluster_token != owner.token:
         warnings.append(
             f"--initial-cluster-token {ignored}. It belongs to cluster {owner.cluster_id:x}, and empty nodes with this "

@@ -61,7 +61,10 @@ class ClientKeys:
         included, because the status pages of other members connect with them."""
 
     def refresh(self) -> bool:
-        """Read the files that have changed or were unusable. Returns whether `users` or `own` has changed."""
+        """Read the files that have changed or were unusable, at most once in CHECK_SECONDS.
+
+        Returns whether `users` or `own` has changed.
+        """
         now = time.monotonic()
         if now < self._check_at:
             return False

@@ -284,7 +284,7 @@ class CallTransport(Transport[Connection]):
             return False
         if referral.endpoint:
             connection.found = referral.endpoint
-            connection.expected = connection.expected or Identity(referral.member_id)  # a lookup's node stays required
+            connection.expected = connection.expected or Identity(referral.member_id)  # keep one that a lookup named
         self._redials[connection] = referral.endpoint or address, curve
         self._referred.add(connection)
         return True

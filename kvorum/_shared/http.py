@@ -116,7 +116,11 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 def _read_head(connection: socket.socket, deadline: float) -> bytes | None:
-    """Read the request head. Returns None if it is truncated, is not HTTP, exceeds the limit, or times out."""
+    """Read the request head. Raises TimeoutError if the deadline passes during a read.
+
+    Returns None if the head is truncated, is a ZeroMQ greeting, exceeds the limit (the client then gets 431), or if the
+    deadline passes between two reads.
+    """
     head = b""
     while b"\r\n\r\n" not in head and b"\n\n" not in head:
         left = deadline - time.monotonic()

@@ -52,7 +52,7 @@ class RetryPolicy:
             self._backlog.finish(call, error)
 
     def open_failed(self, connection: Connection, error: KvorumError, now: float) -> None:
-        """Handle a failed SessionOpen, for the writes that wait for it. No such write is applied, whatever the error.
+        """Handle a failed SessionOpen, for the writes that wait for it. None of them has been applied yet.
 
         After a refused token or an outage they are retried, and after a rate limit they fail. After any other error
         they are sent without a session.

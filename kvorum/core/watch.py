@@ -144,6 +144,7 @@ class Watch:
         """The encoded request that creates the watch from the revision `next`. Any buffered fragments are discarded.
 
         With `broadcast`, it asks the node to also name the topic on which it publishes these events for all clients.
+        A watch with `progress_notify` never does.
         """
         self.drop_fragments()
         self.request.broadcast = broadcast and not self.request.progress_notify

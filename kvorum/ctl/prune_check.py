@@ -82,7 +82,10 @@ def _can_prune(given: bytes, other: bytes) -> bool:
 
 
 def _copy(source: bytes, target: bytes) -> str:
-    """The advice for a file whose keys still have the prefix `source`, with commands that copy those to `target`."""
+    """The advice for a file whose keys still have the prefix `source`.
+
+    Its commands copy the cluster's keys under `source` to `target`.
+    """
     exporting = advice.command("export", *prefix_words(source))
     importing = advice.command("import", *prefix_words(target), "--prune", *_given_options(*_PLAN_OPTIONS))
     return (

@@ -250,7 +250,10 @@ class Engine:
             self._submitted.pop(call, None)
 
     def _queue_for_lock(self, claim: Claim, until: float) -> bool:
-        """Wait for the I/O lock, and return True. Returns False if the call is finished first, or at time `until`."""
+        """Wait for the I/O lock, and return True. Returns False if the call is finished first, or at time `until`.
+
+        While `_pump_if_idle` has the lock, the wait lasts OVERDUE_SECONDS longer.
+        """
         call = claim[1]
         bell = call.waiter = Bell()
         self._calls[call] = None

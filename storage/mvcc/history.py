@@ -231,9 +231,9 @@ def events(
     engine: Engine, tombstones: RangeTombstones, first: int, last: int, max_bytes: int, compacted: int
 ) -> list[Change]:
     """The changes of revisions `first` to `last` inclusive: as many whole revisions as fit into `max_bytes`, and at
-    least one. Changes up to `compacted` have no previous value. A range tombstone is one change. A revision above
-    REVISION_BYTES_MAX is also returned as one change: an unbounded tombstone that starts at WHOLE_REVISION.
-    `revision_changes` expands both."""
+    least one. Changes up to `compacted` have no previous value. A range tombstone is one change. A revision of several
+    changes that is larger than both `max_bytes` and REVISION_BYTES_MAX is also returned as one change: an unbounded
+    tombstone that starts at WHOLE_REVISION. `revision_changes` expands both."""
     rows = engine.scan(row_keys.revision_key(first, 0), row_keys.revision_key(last + 1, 0))
     return changes_in(engine, tombstones, rows, max_bytes, lambda revision, event: revision > compacted)
 

@@ -52,9 +52,9 @@ class Estimate:
     def delete(self, request: Delete) -> None:
         """Add the cost of a deletion.
 
-        A range deletion without prev_kv is charged only for the keys that it shares with the request's earlier range
-        deletions: those are still stored, and each further deletion visits them again. Its other work is bounded
-        anyway, because a large deletion is stored as a single change (storage.state.changes).
+        A range deletion without prev_kv is charged for its scan, and for the keys that it shares with the request's
+        earlier range deletions: those are still stored, and each further deletion visits them again. Its other work is
+        bounded anyway, because a large deletion is stored as a single change (storage.state.changes).
         """
         self._has_deleted = True
         if not request.range_end:

@@ -194,8 +194,8 @@ class Reception:
     def _accept_plain_puts(self, client: ClientFrame) -> bool:
         """The fast path: propose a frame as it is, if it has only puts that native/scanner.py recognizes as simple.
 
-        All of them must be of one user and within the limits. Otherwise nothing is proposed and the result is False:
-        the records must then be checked one by one.
+        All of them must be of one user and within the limits, and the member must be able to propose them at once.
+        Otherwise nothing is proposed and the result is False: the records must then be checked one by one.
         """
         identity = client.identity
         frame = client.frame
