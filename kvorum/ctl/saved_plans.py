@@ -48,7 +48,11 @@ def report_revert(revert: Plan, reverted: Revisions) -> None:
     """Record in each unfinished plan which of its writes `revert` has taken back so far."""
     if not revert.last_revision:
         return
-    for path in state_directory().glob(f"undo-{revert._head.cluster_id:x}-*.db"):
+    try:
+        paths = list(state_directory().glob(f"undo-{revert._head.cluster_id:x}-*.db"))
+    except OSError:  # with --state-file, the user needs no access to the state directory
+        return
+    for path in paths:
         try:
             if count := _report_to(path.resolve(), revert, reverted):
                 note(
