@@ -10,6 +10,7 @@ Private (docs/reference/python.md).
 from __future__ import annotations
 
 import json
+import logging
 import os
 import sqlite3
 import stat
@@ -102,15 +103,25 @@ def _create(path: str) -> None:
     if not os.path.exists(path):
         os.close(os.open(path, os.O_CREAT | os.O_RDWR, 0o600))
         return
-    if not stat.S_ISREG(os.stat(path).st_mode):  # a finished undo would remove a device or a pipe
+    status = os.stat(path)
+    if not stat.S_ISREG(status.st_mode):  # a finished undo would remove a device or a pipe
         raise UndoError(f"cannot use the state file {path}: it is not a regular file")
+    if not status.st_size and status.st_mode & 0o077:
+        os.chmod(path, 0o600)  # fails for another user's empty file, which must not receive the values
 
 
 def _make_private(path: str) -> None:
-    """Restrict a state file and its journal to their owner, because values may be secret."""
-    for name in (path, f"{os.path.realpath(path)}-journal"):
-        if os.path.exists(name) and os.stat(name).st_mode & 0o077:
-            os.chmod(name, 0o600)
+    """Restrict a state file and its journal to their owner, because values may be secret.
+
+    Only warns if that fails, as for a colleague's plan or on a file system without modes. After a compaction, an
+    unfinished plan can be the only way to finish its undo.
+    """
+    try:
+        for name in (path, f"{os.path.realpath(path)}-journal"):
+            if os.path.exists(name) and os.stat(name).st_mode & 0o077:
+                os.chmod(name, 0o600)
+    except OSError as error:
+        logging.getLogger("kvorum").warning(f"others may read the values in {path}: chmod failed: {error.strerror}")
 
 
 class PlanFile:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -43,3 +45,19 @@ def test_a_saved_plan_that_others_can_read_is_made_private(tmp_path: Path) -> No
     path.chmod(0o644)
     PlanFile(path).close(remove=False)
     assert path.stat().st_mode & 0o777 == 0o600
+
+
+def test_a_saved_plan_of_another_owner_is_resumed_but_an_empty_file_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    saved = tmp_path / "saved"
+    empty = tmp_path / "empty"
+    PlanFile(saved).close(remove=False)
+    empty.touch()
+    for path in (saved, empty):
+        path.chmod(0o660)
+    monkeypatch.setattr(os, "chmod", Mock(side_effect=PermissionError(errno.EPERM, "Operation not permitted")))
+    PlanFile(saved).close(remove=False)
+    assert f"others may read the values in {saved}" in caplog.text
+    with pytest.raises(UndoError, match="not permitted"):
+        PlanFile(empty)
