@@ -233,14 +233,24 @@ class Applier:
         again with the planned value and lease still counts as written.
         """
         written = self._file.rows(WRITTEN)
+        ttls: dict[int, int | None] = {}  # by lease, which saves a request for each of its further keys
         while rows := list(islice(written, LOOKUP_KEYS)):
             lost = []
+            rewritten = []
             for row, kv in (yield from _changed(rows)):
-                if kv is None and row.attached and not (yield from leases.granted_ttl(row.attached)):
+                if kv is None and row.attached and row.attached not in ttls:
+                    ttls[row.attached] = yield from leases.granted_ttl(row.attached)
+                if kv is None and row.attached and not ttls[row.attached]:
                     lost.append(leases.without_lease(row, detach=False))
                 elif not self._skip_conflicts:
                     raise Conflict(row.key, row.mod_revision, kv.mod_revision if kv else 0)
-                elif not (kv and row.action != "delete" and (yield from self._have_values([row], kv.mod_revision, 0))):
+                elif kv and row.action != "delete":
+                    rewritten.append(row)
+                else:
+                    lost.append(row._replace(action="conflict"))
+            found = yield from look_up([row.key for row in rewritten], 0)
+            for row, kv in zip(rewritten, found, strict=True):
+                if kv is None or (kv.value, kv.lease) != (self._file.value(row), row.attached):
                     lost.append(row._replace(action="conflict"))
             if lost:
                 self._file.update(lost)

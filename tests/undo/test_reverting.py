@@ -180,3 +180,32 @@ def test_a_resumed_plan_counts_only_the_writes_that_are_still_there(tmp_path) ->
     assert contents(world.now) == {b"changed": (b"theirs", 0)} | dict.fromkeys(
         (b"kept", b"repeated", b"unwritten"), (b"v", 0)
     )
+
+
+@pytest.mark.parametrize("lease", [0, 7])
+def test_a_resumed_plan_needs_no_request_for_each_lost_write(lease: int, tmp_path) -> None:
+    world = World(operations=50, request_bytes=10_000)
+    world.grant(7)
+    keys = [b"k%02d" % number for number in range(51)]
+    for key in keys:
+        target = world.put(key, lease=lease)
+    world.delete(b"k", b"l")
+
+    def stop_after_one(step, perform):
+        if is_write(step) and world.own:
+            raise errors.NoLeader
+        return perform()
+
+    world.intercept = stop_after_one
+    with world.plan(b"", target, tmp_path / "state") as plan, pytest.raises(errors.NoLeader):
+        world.apply(plan)
+    lost = list(world.now)
+    world.revoke(7)
+    for key in list(world.now):
+        world.put(key, b"theirs")
+    steps = []
+    world.intercept = lambda step, perform: steps.append(step) or perform()
+    with world.plan(b"", target, tmp_path / "state") as plan:
+        world.apply(plan, skip_conflicts=True)
+        assert plan.counts["lease-ended" if lease else "conflict"] >= len(lost) > 30
+    assert len(steps) < 30
