@@ -12,8 +12,11 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
 from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
 from kvorum.recipes.steps import Steps
 from kvorum.undo.importing import Wanted
 from kvorum.undo.reading import Stream
@@ -21,40 +24,46 @@ from kvorum.undo.reading import Stream
 __all__: list[str] = []
 
 Range = tuple[bytes, bytes]
+_OTHER_KEYS_MAX = 1000  # reading so many keys in vain costs about as much as the requests that avoid it
 
 
 def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]) -> Steps[None]:
     """Call `on_key`, in key order, for each stored key inside the file's lists that a prune would delete.
 
-    `lists` has each list's key prefix, such as hosts/ for hosts/0 and hosts/1. One range over all lists is the fastest
-    to read. If the user may not read that range, each list is read by itself, and unreadable lists are left out.
+    `lists` has each list's key prefix, such as hosts/ for hosts/0 and hosts/1. Unreadable lists are left out.
     """
-    ranges = _disjoint(map(_range_of, lists))
-    if not ranges:
-        return
+    if ranges := _disjoint(map(_range_of, lists)):
+        yield from _search(ranges, wanted, on_key)
+
+
+def _search(ranges: list[Range], wanted: Wanted, on_key: Callable[[bytes], None]) -> Steps[None]:
+    """Do the work of find() for these ranges: in one read if that suits, and otherwise for each half by itself."""
     starts = [start for start, _ in ranges]
+    if len(ranges) > 1 and not (yield from _suits_one_read(starts[0], ranges[-1][1], wanted)):
+        middle = len(ranges) // 2
+        yield from _search(ranges[:middle], wanted, on_key)
+        yield from _search(ranges[middle:], wanted, on_key)
+        return
+    stream = Stream(starts[0], ranges[-1][1], 0, keys_only=True)
+    with suppress(errors.PermissionDenied):
+        while (kvs := (yield from stream.page())) is not None:
+            for kv in kvs:
+                # A prune keeps the file's keys, the keys that it is told to spare, and by default those on a lease.
+                is_kept = kv.key in wanted.values or kv.key in wanted.spared
+                is_owned = kv.lease and not wanted.overwrite_live
+                # The stream can also have keys between the lists, so the key must be before the end of the last list
+                # that starts at or before it.
+                if not (is_kept or is_owned) and kv.key < ranges[bisect_right(starts, kv.key) - 1][1]:
+                    on_key(kv.key)
 
-    def visit(stream: Stream) -> Steps[bool]:
-        """Call `on_key` for the stream's keys that `find` looks for. Returns False if the user may not read them."""
-        try:
-            while (kvs := (yield from stream.page())) is not None:
-                for kv in kvs:
-                    # A prune keeps the file's keys, the keys that it is told to spare, and by default those on a lease.
-                    is_kept = kv.key in wanted.values or kv.key in wanted.spared
-                    is_owned = kv.lease and not wanted.overwrite_live
-                    # The stream can also have keys between the lists, so the key must be before the end of the last
-                    # list that starts at or before it.
-                    if not (is_kept or is_owned) and kv.key < ranges[bisect_right(starts, kv.key) - 1][1]:
-                        on_key(kv.key)
-        except errors.PermissionDenied:
-            return False
-        return True
 
-    whole = Stream(starts[0], ranges[-1][1], 0, keys_only=True)
-    if not (yield from visit(whole)):
-        for start, end in ranges:
-            if whole.start < end:  # the keys before whole.start were visited before the denial
-                yield from visit(Stream(max(start, whole.start), end, 0, keys_only=True))
+def _suits_one_read(start: bytes, end: bytes, wanted: Wanted) -> Steps[bool]:
+    """Whether the user may read [start, end), and it has not many more keys than the file."""
+    try:
+        response: pb.RangeResponse = yield api.get_range_response(start, end, count_only=True)
+    except errors.PermissionDenied:
+        return False
+    return response.count <= len(wanted.values) + _OTHER_KEYS_MAX
 
 
 def _range_of(prefix: bytes) -> Range:

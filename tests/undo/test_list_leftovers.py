@@ -1,0 +1,51 @@
+"""What the search for keys that stay inside a file's lists costs."""
+
+from __future__ import annotations
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.recipes.steps import NextPart
+from kvorum.undo import list_leftovers
+from kvorum.undo.importing import Wanted
+from tests.undo.world import World
+
+
+def leftovers(world: World, lists: list[bytes]) -> list[bytes]:
+    keys: list[bytes] = []
+    world.run(list_leftovers.find(lists, Wanted(b"", {prefix + b"0": b"" for prefix in lists}), keys.append))
+    return keys
+
+
+def test_a_user_with_two_prefixes_needs_no_request_for_each_list() -> None:
+    world = World()
+    for key in (b"a/007/0", b"a/007/1", b"m/1", b"z/099/1"):
+        world.put(key)
+    steps = []
+
+    def deny_other_prefixes(step, perform):
+        steps.append(step)
+        request = pb.RangeRequest.FromString((step.request if isinstance(step, NextPart) else step).payload)
+        if {request.key[:1], request.range_end[:1]} not in ({b"a"}, {b"z"}):
+            raise errors.PermissionDenied
+        return perform()
+
+    world.intercept = deny_other_prefixes
+    lists = [b"m/", *(b"%b/%03d/" % (prefix, number) for prefix in (b"a", b"z") for number in range(150))]
+    assert leftovers(world, lists) == [b"a/007/1", b"z/099/1"]
+    assert len(steps) < 50
+
+
+def test_many_keys_between_the_lists_are_not_read(monkeypatch) -> None:
+    monkeypatch.setattr(list_leftovers, "_OTHER_KEYS_MAX", 5, raising=False)
+    world = World()
+    for key in (b"a/1", b"z/1", *(b"m/%d" % number for number in range(10))):
+        world.put(key)
+    read = []
+
+    def record(step, perform):
+        response = perform()
+        read.extend(kv.key for kv in getattr(response, "kvs", ()))
+        return response
+
+    world.intercept = record
+    assert leftovers(world, [b"a/", b"z/"]) == read == [b"a/1", b"z/1"]
