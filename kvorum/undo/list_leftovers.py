@@ -19,7 +19,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.recipes.steps import Steps
 from kvorum.undo.importing import Wanted
-from kvorum.undo.reading import Stream
+from kvorum.undo.reading import LOOKUP_KEYS, Stream, look_up
 
 __all__: list[str] = []
 
@@ -47,14 +47,16 @@ def _search(ranges: list[Range], wanted: Wanted, on_key: Callable[[bytes], None]
     stream = Stream(starts[0], ranges[-1][1], 0, keys_only=True)
     with suppress(errors.PermissionDenied):
         while (kvs := (yield from stream.page())) is not None:
-            for kv in kvs:
-                # A prune keeps the file's keys, the keys that it is told to spare, and by default those on a lease.
-                is_kept = kv.key in wanted.values or kv.key in wanted.spared
-                is_owned = kv.lease and not wanted.overwrite_live
-                # The stream can also have keys between the lists, so the key must be before the end of the last list
-                # that starts at or before it.
-                if not (is_kept or is_owned) and kv.key < ranges[bisect_right(starts, kv.key) - 1][1]:
-                    on_key(kv.key)
+            # A prune keeps the file's keys, the keys that it is told to spare, and by default those on a lease.
+            lacking = [kv.key for kv in kvs if kv.key not in wanted.values and kv.key not in wanted.spared]
+            # The stream can also have keys between the lists, so a key must be before the end of the last list that
+            # starts at or before it.
+            inside = [key for key in lacking if key < ranges[bisect_right(starts, key) - 1][1]]
+            for first in range(0, len(inside), LOOKUP_KEYS):
+                # Without the values, etcd 3.7 also omits the leases.
+                for kv in (yield from look_up(inside[first : first + LOOKUP_KEYS], 0)):
+                    if kv is not None and (wanted.overwrite_live or not kv.lease):
+                        on_key(kv.key)
 
 
 def _suits_one_read(start: bytes, end: bytes, wanted: Wanted) -> Steps[bool]:

@@ -1,4 +1,4 @@
-"""What the search for keys that stay inside a file's lists costs."""
+"""The search for keys that stay inside a file's lists."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.recipes.steps import NextPart
 from kvorum.undo import list_leftovers
 from kvorum.undo.importing import Wanted
+from kvorum.wire import Method
 from tests.undo.world import World
 
 
@@ -24,7 +25,10 @@ def test_a_user_with_two_prefixes_needs_no_request_for_each_list() -> None:
 
     def deny_other_prefixes(step, perform):
         steps.append(step)
-        request = pb.RangeRequest.FromString((step.request if isinstance(step, NextPart) else step).payload)
+        call = step.request if isinstance(step, NextPart) else step
+        if call.method == Method.TXN:
+            return perform()
+        request = pb.RangeRequest.FromString(call.payload)
         if {request.key[:1], request.range_end[:1]} not in ({b"a"}, {b"z"}):
             raise errors.PermissionDenied
         return perform()
@@ -49,3 +53,20 @@ def test_many_keys_between_the_lists_are_not_read(monkeypatch) -> None:
 
     world.intercept = record
     assert leftovers(world, [b"a/", b"z/"]) == read == [b"a/1", b"z/1"]
+
+
+def test_a_leased_key_is_not_named_if_a_read_without_values_omits_its_lease() -> None:
+    world = World()
+    world.grant(7)
+    world.put(b"a/1", lease=7)
+    world.put(b"a/2")
+
+    def as_etcd(step, perform):
+        response = perform()
+        if isinstance(step, NextPart) and response is not None:
+            for kv in response.kvs:
+                kv.lease = 0
+        return response
+
+    world.intercept = as_etcd
+    assert leftovers(world, [b"a/"]) == [b"a/2"]
