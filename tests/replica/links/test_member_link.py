@@ -50,6 +50,10 @@ class Member:
         other = self.link._peers[peer]
         return other.connections.probe.confirmed and not other.awaits_empty_return
 
+    def may_suspect_a_move(self, peer: int) -> bool:
+        """Whether the peer has connected so recently that a silence would be taken for its move to another address."""
+        return self.link._peers[peer]._offered_at is not None
+
     def turn(self) -> None:
         self.link.wait(idle=False, disk=False)
         for item in self.link.receive():
@@ -187,7 +191,8 @@ def test_a_member_is_reached_while_the_connection_to_its_old_address_looks_open(
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peer_network, "SILENCE_MS", 1000)
+    """Half of the limit must exceed the silence of a healthy, idle connection, which is up to 500 ms."""
+    monkeypatch.setattr(peer_network, "SILENCE_MS", 2000)
 
 
 @pytest.mark.integration
@@ -199,7 +204,10 @@ def test_a_stuck_connection_is_reported_and_replaced(world: World, direction: st
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: url_of_stayer})
     world.deliver(stayer, mover)
     world.deliver(mover, stayer)
-    world.confirm(*([stayer, mover] if url_of_stayer == STAYER else [stayer]))
+    dialling = [stayer, mover] if url_of_stayer == STAYER else [stayer]
+    world.confirm(*dialling)
+    world.until(lambda: not stayer.may_suspect_a_move(MOVER))  # or it can dial again before it reports anything
+    world.confirm(*dialling)
     assert not stayer.link.stuck_peers()
     stayer.were_stuck.clear()
     accepted = relay.accepted
