@@ -33,14 +33,14 @@ from kvorum.json_codec import BadJson, JsonSplitter, filling, message_of, quoted
 from kvorum.wire import Method
 from native import edge
 
-STEP_VALUES = 1_000
-"""How many JSON values of a request one step decodes, in a millisecond or two.
+SMALL_VALUES_MAX = 1_000
+"""The most JSON values in a *small* message, which is decoded in one step, in a millisecond or two.
 
-That is enough for a transaction of 128 puts. Common requests should take one step: those that need several are decoded
-side by side, and then all reach apply in one burst.
+A transaction of 128 puts is small. Common requests should be: those that need several steps are decoded side by side,
+and then all reach apply in one burst. Each message of a stream must be small. A meaningful one has about ten values.
 """
-STREAM_VALUES_MAX = 1_000
-"""The most JSON values in one message of a stream, which is decoded in one step. A meaningful one has about ten."""
+STEP_VALUES = 256
+"""How many JSON values of a larger request one step decodes."""
 NUMBERS = {shape.path: int(number) for number, shape in wire.METHODS.items()}
 NUMBERS |= {local.path: number for number, local in LOCAL.items()}
 
@@ -89,6 +89,16 @@ def _response_of(path: str) -> type[Message]:
     same = {"Observe": "Leader", "Compact": "Compaction", "Campaign": "Campaign"}.get(name, name)
     found: type[Message] = getattr(pb, f"{same}Response", pb.HeaderResponse)
     return found
+
+
+def _is_small(text: bytes) -> bool:
+    """Whether a message has at most SMALL_VALUES_MAX values. Its commas approximate their number, without parsing."""
+    at = -1
+    for _ in range(SMALL_VALUES_MAX + 1):  # `count` would take a millisecond for each megabyte of a large value
+        at = text.find(b",", at + 1)
+        if at < 0:
+            return True
+    return False
 
 
 def _too_large(size: int, size_max: int) -> str:
@@ -222,6 +232,7 @@ class Unary(_Exchange):
         super().__init__(context, response, path, metadata, id)
         self._body = bytearray()
         self._decoding: tuple[Message, Iterator[None]] | None = None
+        self._step_values = STEP_VALUES
 
     def __len__(self) -> int:
         return len(self._body)
@@ -237,12 +248,15 @@ class Unary(_Exchange):
         if not self._ended:
             method = self._method
             request = (LOCAL[method].request if method in LOCAL else wire.METHODS[Method(method)].request)()
-            self._decoding = request, filling(request, bytes(self._body))
+            text = bytes(self._body)
+            self._decoding = request, filling(request, text)
+            if _is_small(text):
+                self._step_values = SMALL_VALUES_MAX
             self._body.clear()
             self.job.wake()
 
     def _step(self) -> bool:
-        """Decode up to STEP_VALUES values of the request, and dispatch the call when it is complete.
+        """Decode the next values of the request, and dispatch the call when it is complete.
 
         Later steps write the response. Returns whether the job can continue at once.
         """
@@ -250,7 +264,7 @@ class Unary(_Exchange):
             return super()._step()
         request, steps = self._decoding
         try:
-            if len([*islice(steps, STEP_VALUES)]) == STEP_VALUES:
+            if len([*islice(steps, self._step_values)]) == self._step_values:
                 return True
         except BadJson as error:
             self._fail(Code.INVALID_ARGUMENT, str(error))
@@ -308,8 +322,7 @@ class Stream(_Exchange):
         context = self._context
         try:
             for text in self._splitter.feed(chunk):
-                # The commas approximate the number of values, without parsing.
-                if text.count(b",") > STREAM_VALUES_MAX:
+                if not _is_small(text):
                     raise BadJson("json: too many values")
                 payload = message_of(text, kind).SerializeToString()
                 if len(payload) > context.message_max:

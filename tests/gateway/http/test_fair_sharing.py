@@ -12,6 +12,7 @@ import h11
 import pytest
 from google.protobuf.message import Message
 
+from cluster import scheduler
 from cluster.gateway import backlogs
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
 from cluster.gateway.http import http1, json_exchange, json_output, json_text
@@ -140,7 +141,7 @@ def many_events(world: Noisy) -> None:
 
 def large_requests(world: Noisy) -> None:
     for client in [world.client() for _ in range(2)]:
-        world.sends(client, request("kv/txn", b'{"compare":[%s{}]}' % (b"{}," * 48 * json_exchange.STEP_VALUES)))
+        world.sends(client, request("kv/txn", b'{"compare":[%s{}]}' % (b"{}," * 12_000)))
 
 
 def pipelines(world: Noisy) -> None:
@@ -179,9 +180,19 @@ def test_concurrent_bulk_transactions_are_passed_on_one_by_one(world: Noisy) -> 
     world.front.batches.append(Batch(b"", 0, events, data))
     passed_on = []
     while sum(passed_on) < 100:
-        world.turn()
+        world.gateway.turn()
         passed_on.append(sum(call.method == Method.TXN for call in world.link.apply) - sum(passed_on))
     assert max(passed_on) <= 10
+
+
+def test_a_large_request_takes_short_steps(world: Noisy, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another client's call waits for the first step of each of them."""
+    monkeypatch.setattr(scheduler, "TURN_SECONDS", STEP_SECONDS_MAX / 2)
+    world.sends(world.client(), request("kv/txn", b'{"compare":[%s{}]}' % (b"{}," * 8000)))
+    while not world.link.apply:
+        before = world.cpu
+        world.gateway.turn()
+        assert world.cpu - before < 2 * STEP_SECONDS_MAX
 
 
 def test_a_large_response_is_written_in_pieces_while_its_client_reads(world: Noisy) -> None:
