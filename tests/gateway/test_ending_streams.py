@@ -7,6 +7,7 @@ import pytest
 from wsproto.events import CloseConnection
 
 from cluster.gateway.gateway_link import Disconnected, WatchFrame
+from cluster.gateway.http.http1 import STALLED_SECONDS
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.ipc.message_types import BEHIND, Tick
 from cluster.ipc.shared_records import BOOKMARK, BOOKMARK_HEAD
@@ -145,6 +146,25 @@ def test_a_json_keep_alive_stream_ends_after_its_renewal_in_flight():
     world.applied(world.link.apply[-1], pb.LeaseKeepAliveResponse(TTL=5).SerializeToString())
     assert re.search(rb'"TTL":"5".*server stopped.*\r\n0\r\n\r\n$', client.got(), re.DOTALL)
     assert client.closed
+
+
+@pytest.mark.parametrize(
+    ("seconds", "has_read_since", "is_awaited"),
+    [(STALLED_SECONDS / 2, False, True), (2 * STALLED_SECONDS, True, True), (2 * STALLED_SECONDS, False, False)],
+)
+def test_a_stop_waits_for_a_json_watch_only_if_its_client_reads(seconds, has_read_since, is_awaited):
+    world = World()
+    world.link.ends_streams = False
+    client = Client(world)
+    client.post("/v3/watch", CREATE.encode())
+    world.event(edge.BLOCKED, client.id)
+    world.now += seconds
+    world.run()
+    if has_read_since:
+        world.event(edge.WRITABLE, client.id)
+        world.event(edge.BLOCKED, client.id)
+    stop(world)
+    assert client.closed != is_awaited
 
 
 def test_a_json_watch_gets_its_bookmark_its_reason_and_the_last_chunk():

@@ -47,6 +47,8 @@ STEP_EVENTS = 6
 HEAD_SECONDS = 5.0
 BODY_SECONDS = 60.0
 PROBE_SECONDS = 0.35
+STALLED_SECONDS = 1.0
+"""A stop does not wait for the end of a stream whose connection has taken no output for this long."""
 
 
 class _Response:
@@ -142,6 +144,7 @@ class _Connection:
         self.handler: RequestHandler | None = None
         self.held = 0  # buffered bytes of pending requests
         self.blocked = False
+        self.blocked_at = 0.0  # the time at which `blocked` last changed
         self.paused = False
         self.closing = False
         self.upgraded = False  # the connection carries another protocol
@@ -457,6 +460,7 @@ class Connections:
             connection.receive(b"")
         elif kind in (edge.BLOCKED, edge.WRITABLE):
             connection.blocked = kind == edge.BLOCKED
+            connection.blocked_at = self.jobs.now
             if connection.handler is not None:
                 connection.handler.blocked(connection.blocked)
             if not connection.blocked and not connection.closing:
@@ -486,10 +490,14 @@ class Connections:
         )
 
     def drain(self) -> None:
-        """Close each connection after its pending response. The dispatcher ends the streams that have begun."""
+        """Close each connection after its pending response. The dispatcher ends the streams that have begun.
+
+        A stream whose client has stopped reading is closed at once.
+        """
         self.draining = True
         for connection in self._all.values():
-            if connection.handler is None:
+            is_stalled = connection.blocked and self.jobs.now - connection.blocked_at >= STALLED_SECONDS
+            if connection.handler is None or (connection.handler.endless and is_stalled):
                 connection.close()
             elif connection.handler.endless:
                 connection.handler.on_stop()
