@@ -498,8 +498,7 @@ class WatchClients:
 
     def send_final(self, watcher: Watcher, notification: Response) -> None:
         """Send a progress notification on a stream that is about to end, even if the stream is not ready."""
-        self._withdraw_bookmark(watcher)
-        self._put(watcher.stream, notification)
+        self._sender.put_final(watcher, notification)
 
     def send_bookmark(self, watcher: Watcher, notification: Response) -> bool:
         """Give the gateway a *bookmark*: a progress notification that it keeps, to send if it must end the stream

@@ -101,6 +101,19 @@ class Sender:
         self._number = watcher.stream.last_record = self._number + 1
         self._outbox.put(watcher.stream.connection, bookmark_record(watcher, response))
 
+    def put_final(self, watcher: Watcher, notification: Response) -> None:
+        """Send the watcher's final notification, in one frame with the withdrawal of its bookmark.
+
+        Otherwise a gateway that aborts the stream between two frames could have neither for its client.
+        """
+        stream = watcher.stream
+        records = wire.join(_WATCH, _MESSAGE, 0, stream.id, notification)
+        if watcher.has_bookmark:
+            watcher.has_bookmark = False
+            records = bookmark_record(watcher, []) + records
+        self._number = stream.last_record = self._number + 1
+        self._outbox.put(stream.connection, records)
+
     def put_shared(self, watcher: Watcher, parcel: Parcel) -> int:
         """Send a parcel's events to a gateway's watcher, by adding it to a shared record of that parcel or starting
         one.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.serving import outbox
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
@@ -121,6 +122,21 @@ def test_the_process_notifies_whenever_it_ends_a_stream(cause, native):
         world.tell(place, Kind.STREAM_OPEN)
     world.run()
     assert (watch.resumes_at, list(world.closed), world.watchd.stop()) == (4, [place], False)
+
+
+def test_after_each_frame_a_watch_has_its_bookmark_or_its_final_notification(monkeypatch):
+    """The gateway can abort the stream between any two frames."""
+    monkeypatch.setattr(outbox, "FRAME_BYTES", 1)
+    world = Crowd()
+    place = world.open(1)
+    watch = world.create(place, key=b"quiet")
+    world.run()
+    world.put_all([b"other"] * 3)
+    compact(world, 4)
+    world.room[place[0]] = 1
+    world.dismiss(place)
+    world.run()
+    assert (world.room[place[0]], watch.bookmark, watch.resumes_at) == (0, 0, 4)
 
 
 def test_withdrawn_bookmarks_do_not_keep_watchers_from_sharing_an_event():
