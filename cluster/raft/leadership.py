@@ -333,7 +333,14 @@ class Leadership:
     def _check_backlog(self, progress: Progress) -> None:
         """Update the member's estimated round trip, and mark it as having a backlog if its acknowledgements are
         overdue. The leader makes no offers while a voter has this mark. The mark lasts for an election timeout, because
-        offers that resumed sooner would bring the backlog back."""
+        offers that resumed sooner would bring the backlog back.
+
+        A voter that has been silent for an election timeout is down rather than slow. It has no backlog, and its round
+        trip cannot be measured.
+        """
+        if progress.silent_ticks >= self._config.election_ticks:
+            progress.backlog_heartbeats = 0
+            return
         if progress.read_round:
             # The heartbeats that still await a response measure the round trip, in heartbeat intervals.
             unanswered = len([round for round, _ in self._heartbeats if round > progress.read_round])

@@ -125,6 +125,21 @@ def test_a_put_at_a_distant_follower_takes_one_round_trip(callers, delay_ms):
         assert three.traffic.messages[MessageType.OFFER]
 
 
+def test_a_put_takes_one_round_trip_while_the_other_follower_is_silent():
+    delay_ms = 25
+    with cluster(0) as three:
+        for host in three.hosts:
+            three.narrow(host, 10**8, delay_ms * MILLISECOND)
+        three.start()
+        silent, follower = (host for host in three.hosts if host is not three.preferred)
+        silent.is_paused = True
+        three.load.start(follower, 100, times=20, interval=0.2)
+        three.site.wait(6)
+        assert all(call.has_succeeded for call in three.load.calls)
+        seconds = median(call.ended_at - call.sent_at for call in three.load.calls) / SECOND
+        assert seconds < 1.3 * 2 * delay_ms / 1000
+
+
 def prefer_a_member_that_cannot_be_dialled():
     with cluster(0) as three:
         three.set_fault(three.preferred, Fault.REFUSAL, Direction.IN, is_on=True)
