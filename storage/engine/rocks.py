@@ -243,11 +243,15 @@ class RocksEngine:
         """
         _translated(lambda: self._db.flush(True))
         _translated(self._db.close)
-        self._options.set_disable_auto_compactions(True)  # until the options that fit the free space apply again
+        # No compaction may start before the options that fit the free space apply again. If there are none, the
+        # setting of the first opening stays, because a damaged store must not be compacted.
+        if "disable_auto_compactions" in self._changed_options:
+            self._options.set_disable_auto_compactions(True)
         self._db = self._open(AccessType.read_write())
         for user in self._handles, self._flusher, self._compactions:
             user.attach(self._db)
-        self._set_options({"disable_auto_compactions": "false", **self._changed_options})
+        if self._changed_options:
+            self._set_options(self._changed_options)
 
     def _stored(self, key: bytes) -> bytes | None:
         """The value of a row as it is stored. A reference to a large value (storage.engine.references) is not

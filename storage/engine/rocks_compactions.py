@@ -193,7 +193,10 @@ class Compactions:
     def _set_short(self, is_short: bool) -> None:
         if is_short != self._is_short:
             self._is_short = is_short
-            self._set_options(compaction_options(self._disk, is_short=is_short))
+            options = compaction_options(self._disk, is_short=is_short)
+            # Unchanged, but it makes a reopened store wait for these options (RocksEngine._reopen).
+            options["disable_auto_compactions"] = str(self._suspended).lower()
+            self._set_options(options)
 
     def check(self) -> int:
         """Return how many compactions have run out of space since the last call. Raises the error that has stopped the

@@ -139,6 +139,30 @@ def test_a_full_disk_postpones_the_reopening(tmp_path, monkeypatch):
         assert engine._db is not first
 
 
+def may_compact(store):
+    return "disable_auto_compactions=false" in max(store.glob("OPTIONS-*")).read_text()
+
+
+def test_a_store_that_was_opened_without_compactions_is_reopened_without_them(tmp_path):
+    """That is how a damaged store is opened: a compaction that reads the damage would stop all writes."""
+    with closing(without_compactions(tmp_path)) as engine:
+        engine._reopen()
+        assert not may_compact(tmp_path)
+
+
+@pytest.mark.parametrize("spare_bytes", [-1, 0, 1 << 40], ids=["suspended", "small", "normal"])
+def test_a_reopening_keeps_the_compactions_that_fit_the_free_space(tmp_path, spare_bytes):
+    with closing(RocksEngine(tmp_path)) as engine:
+        put(engine, b"w")
+        engine.fit_compactions(engine.disk.reserve_bytes + spare_bytes)
+        assert engine._compactions._is_short == (spare_bytes <= 0)
+        engine._reopen()
+        assert may_compact(tmp_path) == (spare_bytes >= 0)
+        engine.fit_compactions(1 << 40)
+        engine._reopen()
+        assert may_compact(tmp_path)
+
+
 def test_reopenings_are_invisible(tmp_path):
     """Each step lowers the limit, so that the engine reopens whenever it may."""
     dice, model, scans, seen = random.Random(1), MemoryEngine(), [], Counter()
