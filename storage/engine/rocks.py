@@ -69,6 +69,7 @@ from storage.engine.rocks_errors import StoreDamaged, translated
 from storage.engine.rocks_handles import CursorHandle, Handles
 from storage.engine.rocks_options import import_options, store_options
 from storage.engine.value_cache import ValueCache
+from storage.sizes.disk import COMPACTION_BYTES
 from storage.sizes.measuring import disk_sizes
 from storage.sizes.memory import SIZES
 
@@ -162,7 +163,8 @@ class RocksEngine:
         *,
         value_cache_bytes: int | None = None,
     ) -> None:
-        if exists(path / "CURRENT"):
+        is_existing = exists(path / "CURRENT")
+        if is_existing:
             families = _opened(path, lambda: Rdict.list_cf(str(path)))
             if families != ["default"]:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")
@@ -171,6 +173,11 @@ class RocksEngine:
         self.disk = disk_sizes(path)
         self._path = path
         self._options = options or store_options(self.disk)
+        # RocksDB starts to compact as it opens. The upper levels may have been compressed for lack of space, and might
+        # not fit uncompressed. So all levels stay compressed until fit_compactions has measured them.
+        may_be_short = is_existing and access is None and free_bytes(path) < COMPACTION_BYTES + self.disk.reserve_bytes
+        if may_be_short:
+            rocks_options.compress_all_levels(self._options)
         self._changed_options: dict[str, str] = {}
         self._manifest_limit = rocks_options.MANIFEST_BYTES if access is None else None
         self._manifest_checked = ""
@@ -184,7 +191,9 @@ class RocksEngine:
         self.on_flush: Callable[[float], None] = lambda seconds: None
         """Called with the duration of each flush, in the flush thread."""
         self._flusher = _Flusher(self._db, lambda seconds: self.on_flush(seconds))
-        self._compactions = Compactions(self._db, self.disk, self._set_options, self._raise_if_stopped)
+        self._compactions = Compactions(
+            self._db, self.disk, self._set_options, self._raise_if_stopped, may_be_short=may_be_short
+        )
         self._handles.on_waste = self._compactions.waste.add
         self._pinned: PinnedCopy | None = None
         self._closed = False

@@ -61,6 +61,7 @@ class Compactions:
     Args:
       set_options: changes options of the open store.
       raise_if_stopped: raises the error that has stopped the store, if there is one.
+      may_be_short: the store was opened with all levels compressed. The first `fit` decides whether they stay so.
     """
 
     def __init__(
@@ -69,6 +70,8 @@ class Compactions:
         disk: DiskSizes,
         set_options: Callable[[dict[str, str]], None],
         raise_if_stopped: Callable[[], None],
+        *,
+        may_be_short: bool = False,
     ) -> None:
         self._db = db
         self._set_options = set_options
@@ -81,7 +84,8 @@ class Compactions:
         self._collect_after = 0.0
         self._interrupted = False  # whether the collection must give way to a defragmentation
         self._closing = False
-        self._is_short = False  # whether disk space is short, so that the options for small compactions apply
+        # Whether disk space is short, so that the options for small compactions apply. None means undecided.
+        self._is_short: bool | None = None if may_be_short else False
         self._suspended = False
         self._tables_fit = True  # whether a rewrite of the tables fits into the free space
         self._errors_checked = 0
@@ -168,7 +172,7 @@ class Compactions:
     def fit(self, free_bytes: int) -> None:
         """Make compactions small, or suspend them, as the free space requires (see RocksEngine.fit_compactions). An
         automatic compaction rewrites tables, but no blob files."""
-        is_short = self._is_short and self._is_defragmenting  # a running defragmentation keeps its small steps
+        is_short = bool(self._is_short) and self._is_defragmenting  # a running defragmentation keeps its small steps
         is_suspended = False
         self._tables_fit = True
         if free_bytes < COMPACTION_BYTES + self._reserve_bytes:
@@ -176,7 +180,8 @@ class Compactions:
             spare = free_bytes + self.rewriting_bytes() - self._reserve_bytes
             needed = self.table_bytes()
             self._tables_fit = spare >= min(needed, COMPACTION_BYTES)
-            if self._is_short:  # keep compactions small until the tables fit uncompressed, as normal ones write them
+            # Keep compactions small until the tables fit uncompressed, as normal ones write them.
+            if self._is_short is not False:
                 needed += self.saved_table_bytes()
             is_short |= spare < min(needed, COMPACTION_BYTES)
             is_suspended = is_short and spare < largest_compaction(self._db.live_files(), self._disk.step_bytes)

@@ -84,6 +84,10 @@ def store_options(disk: DiskSizes | None = None) -> Options:
     return options
 
 
+def compress_all_levels(options: Options) -> None:
+    options.set_compression_per_level([DBCompressionType.lz4()])
+
+
 def _table_bytes(disk: DiskSizes) -> int:
     """The size of a new table below level 0. A compaction rewrites whole tables, so on a small disk they must fit into
     the space that is kept free (DiskSizes.reserve_bytes)."""

@@ -73,6 +73,22 @@ def test_garbage_is_collected_as_soon_as_the_compressed_tables_fit(store):
         assert bool(begun) == bool(spare)
 
 
+@pytest.mark.parametrize("fits", [False, True])
+def test_an_opening_on_a_small_disk_decompresses_nothing_unless_it_fits(tmp_path, monkeypatch, fits):
+    """A restore, or a member that was short of space, leaves compressed tables in level 0."""
+    with closing(BlobStore(tmp_path / "store", formats.STORE_COMPRESSED)) as store:
+        store.engine.fit_compactions(0)
+        store.put(range(2000), 800, ratio=20)
+        spare = store.engine.size_bytes() + int(store.engine.saved_table_bytes() * (2 if fits else 0.5))
+    free = store.engine.disk.reserve_bytes + spare
+    monkeypatch.setattr(rocks, "free_bytes", lambda _: free)
+    with closing(RocksEngine(tmp_path / "store")) as engine:
+        assert "kNoCompression" not in str(stored_options(tmp_path / "store", ["compression_per_level"]))
+        engine.fit_compactions(free)
+        expected = compaction_options(engine.disk, is_short=not fits)
+        assert stored_options(tmp_path / "store", expected) == expected
+
+
 def stored_options(path: Path, names) -> dict[str, str]:
     newest = max(path.glob("OPTIONS-*")).read_text()
     lines = dict(line.strip().partition("=")[::2] for line in newest.splitlines())
