@@ -11,7 +11,8 @@ A double barrier has these keys:
 
 A request that creates a key, and whose response was lost, can still be applied after the key's deletion
 (kvorum.recipes.writes). So a participant creates a ticket first, and exchanges it for its key under waiting/. The
-exchange can happen only once, and not after the participant has withdrawn.
+exchange can happen only once, and not after the participant has withdrawn. A user without the permission for joining/
+creates the key directly. If that write comes late, the key counts until the lease renewer has deleted it.
 
 Each attempt to enter is an *entry* (kvorum.recipes.queue). *Steps* are a generator of requests and waits that either
 client can run (kvorum.recipes.steps).
@@ -163,9 +164,10 @@ class BaseDoubleBarrier:
         If this participant's key is deleted while it waits, it enters again. After a timeout or an error, its key is
         removed. The entry of each attempt is appended to `entries`, so that the caller can undo them.
         """
+        uses_ticket = True
         while True:
             yield from self._remove_entry()  # or the participant would count twice
-            entry = _Participant(self._keeper, self._joining, self._waiting, self._lease)
+            entry = self._new_entry(uses_ticket)
             entries.append(entry)
             self._entry = entry
             try:
@@ -176,12 +178,22 @@ class BaseDoubleBarrier:
                 is_deleted = entry.ending.lost
             except GeneratorExit:
                 raise
-            except BaseException:
+            except BaseException as error:
                 yield from entry.withdraw()
-                raise
+                is_ticket_denied = uses_ticket and not entry.revision and isinstance(error, PermissionDenied)
+                if not is_ticket_denied:
+                    raise
+                uses_ticket = False
+                entries.pop()  # it has never had a key
+                continue
             yield from entry.withdraw()
             if not is_deleted:
                 return False
+
+    def _new_entry(self, uses_ticket: bool) -> QueueEntry:
+        if uses_ticket:
+            return _Participant(self._keeper, self._joining, self._waiting, self._lease)
+        return QueueEntry(self._keeper, self._waiting, self._lease.ttl, self._lease)
 
     def _remove_entry(self) -> Steps[None]:
         """Delete the keys that are left of the latest attempt to enter.
@@ -194,7 +206,7 @@ class BaseDoubleBarrier:
             finally:
                 entry.abandon()
 
-    def _join_and_wait(self, entry: _Participant, first: QueueEntry, until: float) -> Steps[bool]:
+    def _join_and_wait(self, entry: QueueEntry, first: QueueEntry, until: float) -> Steps[bool]:
         """Create the entry's key under waiting/, and wait until all participants have entered.
 
         If `count` keys are there, this participant writes the ready key. Otherwise it waits for another one to write
@@ -206,7 +218,7 @@ class BaseDoubleBarrier:
         yield from entry.join(b"")
         if entry.ending.lost:
             raise LeaseNotFound("the lease is no longer renewed")
-        exists = yield from entry.redeem()
+        exists = (yield from entry.redeem()) if isinstance(entry, _Participant) else True
         while exists:
             entered = yield api.get_prefix_response(self._waiting, count_only=True)
             if entered.count < self._count:

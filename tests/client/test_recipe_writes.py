@@ -222,6 +222,22 @@ def test_a_late_join_does_not_count_as_a_participant(network, make, fates):
     assert not done(make("DoubleBarrier", count=2, lease=network.lease(60)).enter(0))
 
 
+def test_a_participant_enters_without_the_permission_for_a_ticket(network, make):
+    network.apply(api.put("r/ready", ""))  # of an earlier round
+    barrier = make("DoubleBarrier", count=2, lease=network.lease(60))
+    network.fates = [errors.PermissionDenied()]
+    assert not done(barrier.enter(0))
+    network.apply(api.put("r/waiting/other", ""))
+    network.fates = [errors.PermissionDenied()]
+    assert done(barrier.enter(0))
+    network.apply(api.delete("r/waiting/other"))
+    assert done(barrier.leave(0))
+    assert network.values() == []
+    network.fates = [errors.PermissionDenied()] * 2
+    with pytest.raises(errors.PermissionDenied):
+        done(barrier.enter(0))
+
+
 def test_a_participant_whose_key_cannot_be_deleted_does_not_count_twice(network, make):
     barrier = make("DoubleBarrier", count=2, lease=network.lease(60))
     network.apply(api.put("r/waiting/other", ""))
