@@ -1,4 +1,6 @@
 /** A node whose responses a test writes by hand. */
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import type { TestContext } from "node:test";
 import { Router } from "zeromq";
 import { Client, type ClientOptions } from "../src";
@@ -138,6 +140,22 @@ export class FakeNode {
       this.#wake?.();
     }
   }
+}
+
+/** An endpoint that leads to the node, with a round trip of so many milliseconds. */
+export async function distant(t: TestContext, node: FakeNode, roundTrip: number): Promise<string> {
+  const forward = (source: Socket, sink: Socket) => {
+    source.on("data", (data) => setTimeout(() => sink.write(data), roundTrip / 2));
+    for (const event of ["close", "error"]) source.on(event, () => sink.destroy());
+  };
+  const server = createServer((near) => {
+    const far = connect(Number(new URL(node.endpoint).port), "127.0.0.1");
+    forward(near, far);
+    forward(far, near);
+  });
+  t.after(() => void server.close());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
 /** Moves the monotonic clock ahead without running a timer, like a pause of the process. */

@@ -1,12 +1,12 @@
 /** The resend table of docs/internals/protocol.md, row by row. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { AmbiguousError, type CallOptions, Code, RefusedError, UnavailableError } from "../src";
+import { AmbiguousError, type CallOptions, Client, Code, RefusedError, UnavailableError } from "../src";
 import { Text } from "../src/errors";
 import * as pb from "../src/generated/etcd";
 import { methods } from "../src/transport/methods";
 import { Kind } from "../src/transport/wire";
-import { type Received, setUp } from "./fake-node";
+import { distant, FakeNode, type Received, setUp } from "./fake-node";
 
 const TIMED_OUT = "etcdserver: request timed out";
 const DENIED = "etcdserver: permission denied";
@@ -189,12 +189,28 @@ test("a login leaves a member that cannot serve after one timeout", async (t) =>
 });
 
 test("a login stays at a member whose round trip exceeds the client's timeout", async (t) => {
-  const { a, b, client } = await setUp(t, { timeout: 100, user: "ada", password: "secret" });
-  const delayed = (respond: (request: Received) => void) => (request: Received) =>
-    void setTimeout(() => respond(request), 400);
-  a.automatic.set(methods.authStatus.number, (request) => request.send({}));
-  a.automatic.set(methods.put.number, succeed);
-  for (const [method, respond] of a.automatic) a.automatic.set(method, delayed(respond));
-  await client.put("k", "v", { timeout: 10_000 });
-  assert.deepEqual([a.logins, b.logins], [1, 0]);
+  const node = await FakeNode.start(t);
+  node.automatic.set(methods.authStatus.number, (request) => request.send({}));
+  node.automatic.set(methods.put.number, succeed);
+  const endpoints = await distant(t, node, 300);
+  const client = new Client({ endpoints, discover: false, timeout: 100, user: "ada", password: "secret" });
+  try {
+    await client.put("k", "v", { timeout: 10_000 });
+  } finally {
+    await client.close();
+  }
+  assert.equal(node.logins, 1);
+});
+
+test("one slow Hello does not keep a login at a member that cannot serve", async (t) => {
+  const { a, b, client } = await setUp(t, { timeout: 200, user: "ada", password: "secret" });
+  for (const node of [a, b]) node.automatic.delete(methods.authenticate.number);
+  const greet = a.automatic.get(methods.hello.number)!;
+  a.automatic.set(methods.hello.number, (request) => void setTimeout(() => greet(request), 1500));
+  const get = client.get("k", { timeout: 60_000 });
+  await a.next(methods.authStatus);
+  const began = performance.now();
+  (await b.next(methods.authenticate)).fail(3, "etcdserver: authentication failed, invalid user ID or password");
+  assert.ok(performance.now() - began < 4000, "three such Hellos take 4.5 s");
+  await assert.rejects(get, RefusedError);
 });

@@ -178,6 +178,7 @@ export class Channel {
     }
 
     const { connection } = link;
+    const began = performance.now();
     let exchange: Exchange | undefined;
     let failure: KvorumError | undefined;
     try {
@@ -192,7 +193,10 @@ export class Channel {
           sent: false,
           movable: method.resend === "always" || call.session !== undefined,
           cancellable: method.resend === "always" && link.hello.cancellation,
-          receive: (response) => resolve(method.response.decode(response)),
+          receive: (response) => {
+            link.roundTripMilliseconds = Math.min(link.roundTripMilliseconds, performance.now() - began);
+            resolve(method.response.decode(response));
+          },
           fail: (error, recorded) => {
             call.recorded = recorded;
             reject((failure = error));

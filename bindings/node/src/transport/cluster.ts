@@ -14,7 +14,7 @@ export interface Link {
   connection: Connection;
   address: Address;
   hello: pb.HelloResponse;
-  /** How long that Hello took. */
+  /** The quickest of the handshake, Hello and the calls so far. Any one of them may have been held up. */
   roundTripMilliseconds: number;
 }
 
@@ -96,12 +96,14 @@ export class Cluster {
 
   /** Connects to a request port. With `watches`, it asks the node to pass the connection to its watch process. */
   async link(target: Target, limit: HandshakeLimit, watches = false): Promise<Link> {
+    const dialedAt = performance.now();
     const connection = await this.#connectWithin(limit, target);
     return this.within(CONNECT_MILLISECONDS, async (deadline) => {
       try {
         const began = performance.now();
         const hello = await this.greet(connection, target, "", deadline, watches);
-        return { connection, address: target, hello, roundTripMilliseconds: performance.now() - began };
+        const roundTripMilliseconds = Math.min(began - dialedAt, performance.now() - began);
+        return { connection, address: target, hello, roundTripMilliseconds };
       } catch (error) {
         connection.close("Hello failed");
         if (error instanceof RefusedError) throw error;
