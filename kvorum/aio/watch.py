@@ -82,9 +82,7 @@ class Watcher:
                 await created
         except TimeoutError:
             self.cancel(watch)
-            reasons = self._channel.endpoints.reasons()
-            text = f"the watch was not created within {timeout:g} s" + (f": {reasons}" if reasons else "")
-            raise errors.Unreachable(text) from None
+            raise self._channel.not_created(timeout) from None
         except asyncio.CancelledError:
             self.cancel(watch)
             raise

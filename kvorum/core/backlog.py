@@ -58,15 +58,6 @@ class Backlog:
         self.outbox.clear()
         self._set_retries([])
 
-    def fail_unsent(self, error: KvorumError, submitted_by: float) -> None:
-        """End with `error` the calls in the outbox that were submitted at or before the time `submitted_by`."""
-        for _ in range(len(self.outbox)):
-            call = self.outbox.popleft()
-            if call.submitted_at <= submitted_by:
-                self.finish(call, error)
-            else:
-                self.outbox.append(call)
-
     def retry(self, call: Call, error: KvorumError, now: float, needs: float = 0.0) -> None:
         """Schedule a call to be sent again after a backoff, or end it with `error` if its deadline is too near.
 

@@ -80,9 +80,6 @@ distant client, which is slow to connect, would suspect each node as soon as it 
 SUSPECT_CALLS = 3
 """The number of timeouts in a row after which a node is suspected, even if no call has waited SUSPECT_SECONDS. Reads
 that the application cancels count too, but only if the node has also been silent for SUSPECT_SECONDS."""
-NEW_KEY_SECONDS = 2.0
-"""How long a call is retried while nodes refuse the client's CURVE key. A node takes a second to notice a key that has
-been added."""
 
 _REPLY = int(Kind.REPLY)
 _RECORDED_ERROR = int(Kind.RECORDED_ERROR)
@@ -377,14 +374,17 @@ class Channel:
             self.current = Connection(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
             self.opening.append(self.current)
         else:
-            self._fail_if_refused_everywhere(now)
+            self._fail_if_refused_everywhere()
 
-    def _fail_if_refused_everywhere(self, now: float) -> None:
-        """If every endpoint has refused this client, end the waiting calls: retrying would not help."""
+    def _fail_if_refused_everywhere(self) -> None:
+        """If every endpoint has refused this client, end the waiting calls: retrying would not help.
+
+        After the refusal of a CURVE key they wait until their deadlines, because the key may be about to be installed.
+        """
         refusal = self.endpoints.refusal()
-        if refusal is not None:
-            patience = NEW_KEY_SECONDS if isinstance(refusal, KeyRefused) else 0.0
-            self._backlog.fail_unsent(refusal, now - patience)
+        if refusal is not None and not isinstance(refusal, KeyRefused):
+            while self.outbox:
+                self._finish(self.outbox.popleft(), refusal)
 
     def _sweep(self, now: float) -> None:
         """End the calls whose deadline has passed, and suspect a node that has left them without a response.
@@ -438,8 +438,6 @@ class Channel:
         if connection.phase is not Phase.CLOSED:
             refusal = key_refused(connection.endpoint, reason) if connection.is_key_refused else None
             self._drop(connection, now, reason, refusal)
-            if refusal is not None:
-                self._fail_if_refused_everywhere(now)
             self._set_wake()
 
     def cancelling(self, now: float) -> list[Connection]:
@@ -632,7 +630,7 @@ class Channel:
         except KvorumError as error:
             refusal = error if isinstance(error, errors.Refused) else None
             self._drop(connection, now, error.text, refusal)
-            self._fail_if_refused_everywhere(now)
+            self._fail_if_refused_everywhere()
             self._set_wake()
             return
         connection.phase = Phase.READY
@@ -696,7 +694,7 @@ class Channel:
             require_cluster(self.cluster, header)
         except errors.Refused as refusal:
             self._drop(connection, now, refusal.text, refusal)
-            self._fail_if_refused_everywhere(now)
+            self._fail_if_refused_everywhere()
             return False
         self.cluster = self.cluster or header.cluster_id
         connection.member_id = connection.member_id or header.member_id

@@ -54,7 +54,7 @@ from kvorum.core.channel import Channel
 from kvorum.core.connection import Phase
 from kvorum.core.discovery import Members
 from kvorum.core.endpoints import Endpoints, of_same_host
-from kvorum.core.hello import hello_error, is_from_handshake, is_other_cluster, key_refused
+from kvorum.core.hello import KeyRefused, hello_error, is_from_handshake, is_other_cluster, key_refused
 from kvorum.core.login import NEVER, TOKEN_SLOT, needs_login, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
 from kvorum.core.watch_connection import Connection, Topic
@@ -190,14 +190,23 @@ class WatchChannel:
     def hello_refused(self, error: KvorumError, now: float) -> None:
         """End the waiting watches, because the client's Hello was refused with `error`.
 
-        A failed TLS or CURVE handshake may be due to a rotation of certificates or keys. Then only new watches end at
-        once. Those that have run before end if the refusals go on for a minute (kvorum.core.watch_refusals).
+        A failed TLS or CURVE handshake may be due to a rotation of certificates or keys. Then watches that have run
+        before end only if the refusals go on for a minute (kvorum.core.watch_refusals). New ones end at once for TLS.
+        For a CURVE key they wait until their timeouts, as calls do.
         """
         self._refusals.add(now)
         if self._refusals.are_permanent or not is_from_handshake(error):
             self.refuse(error)
-        for watch in [watch for watch in self._watches if watch.state is State.WAITING and not watch.seen]:
-            self._fail(watch, error)
+        elif not isinstance(error, KeyRefused):
+            for watch in [watch for watch in self._watches if watch.state is State.WAITING and not watch.seen]:
+                self._fail(watch, error)
+
+    def not_created(self, timeout: float) -> KvorumError:
+        """The error for a new watch that no node has created within `timeout` seconds. Any thread may call this."""
+        reasons = self.endpoints.reasons()
+        text = f"the watch was not created within {timeout:g} s" + (f": {reasons}" if reasons else "")
+        is_key_refused = self._refusals.is_of_key and self._refusals.endpoints
+        return KeyRefused(text) if is_key_refused else errors.Unreachable(text)
 
     def check(self) -> Check:
         return Check(dict(self.doubts))
@@ -377,6 +386,7 @@ class WatchChannel:
         """
         if is_from_handshake(error):
             self._refusals.endpoints.add(connection.endpoint)
+            self._refusals.is_of_key = isinstance(error, KeyRefused)
         if self._refusals.endpoints.issuperset(self.endpoints):
             self._refusals.add(now)
             if self._refusals.are_permanent:

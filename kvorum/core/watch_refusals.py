@@ -22,6 +22,8 @@ class Refusals:
         self._last_at = -math.inf
         self.endpoints: set[str] = set()
         """The endpoints at which the latest attempt to connect for watches has ended with a refused handshake."""
+        self.is_of_key = False
+        """Whether the latest of those refusals was that of a CURVE key."""
 
     def add(self, now: float) -> None:
         if now > self._last_at + GAP_SECONDS:

@@ -122,9 +122,7 @@ class WatchThread:
             self._command(start)
             first = outcome.get(0.0 if self._closed else until - monotonic())
             if first is None:
-                reasons = self._channel.endpoints.reasons()
-                text = f"the watch was not created within {timeout:g} s" + (f": {reasons}" if reasons else "")
-                raise errors.Unreachable(CLOSED.text if self._closed else text)
+                raise errors.Unreachable(CLOSED.text) if self._closed else self._channel.not_created(timeout)
         except BaseException:
             self.cancel(watch)
             raise

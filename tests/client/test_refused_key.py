@@ -7,7 +7,6 @@ import pickle
 import pytest
 
 from kvorum import errors
-from kvorum.core.channel import NEW_KEY_SECONDS
 from kvorum.core.watch import State
 from kvorum.core.watch_refusals import PATIENCE_SECONDS
 from tests.client.simulated_client import World, kill, reset
@@ -43,18 +42,30 @@ def running_watch(world):
 @pytest.mark.parametrize("timeout", [1.5, 60])
 def test_a_call_is_refused_with_the_cause(world, timeout):
     revoke(world)
-    began = world.now
     error = world.call(timeout).error
     assert isinstance(pickle.loads(pickle.dumps(error)), errors.Refused)
     assert isinstance(error, errors.Unreachable), "as in 0.7.0"
     assert CAUSE in error.text
-    assert world.now - began < NEW_KEY_SECONDS + 1
 
 
-def test_a_call_waits_until_the_node_has_noticed_a_new_key(world):
+def test_a_call_waits_until_its_key_is_allowed(world):
     revoke(world)
-    world.after(1.0, lambda: set_state(world.members, "serving"))
-    assert world.call(10).error is None
+    world.after(100, lambda: set_state(world.members, "serving"))
+    assert world.call(120).error is None
+
+
+def test_a_new_watch_waits_until_its_key_is_allowed(world):
+    running_watch(world)
+    revoke(world)
+    watch = world.watch()
+    world.run(20)
+    error = world.watches.not_created(20)
+    assert isinstance(error, errors.Refused)
+    assert CAUSE in error.text
+    set_state(world.members, "serving")
+    world.run(10)
+    assert watch.state is State.LIVE
+    assert not isinstance(world.watches.not_created(20), errors.Refused)
 
 
 def test_one_member_that_allows_the_key_is_enough(world):
