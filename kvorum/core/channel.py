@@ -116,6 +116,7 @@ class Channel:
         self._exactly_once = exactly_once
         self._avoided = 0  # see avoid()
         self._now = 0.0  # the latest time that the caller has passed in
+        self._is_idle_dial = False  # the latest dial is a refresh's, and no call has waited for it
         self._session = Session()
         self._clear(None)
 
@@ -217,6 +218,7 @@ class Channel:
             self._finish(call, errors.RequestTooLarge())
             return
         call.submitted_at = now
+        self._is_idle_dial = False
         self._now = now
         stream = call.stream
         # Three cases: the call has to be sent, its stream's next part or end is here already, or it waits for a part.
@@ -320,7 +322,8 @@ class Channel:
         if current is None:
             pass
         elif current.phase < Phase.READY and now >= current.give_up_at:
-            self.endpoints.ran_out(current.limit_seconds)
+            if not self._is_idle_dial:  # or a long outage would make the next call wait long at a hidden address
+                self.endpoints.ran_out(current.limit_seconds)
             self._drop(current, now, f"no answer within {current.limit_seconds:.3g} s")
         elif self.login is not None and self._awaits_login and self.login.tick(now):
             self._suspect(current, now, "does not answer the login")
@@ -373,6 +376,7 @@ class Channel:
         if address is not None:
             self.current = Connection(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
             self.opening.append(self.current)
+            self._is_idle_dial = not self.load
         else:
             self._fail_if_refused_everywhere()
 

@@ -53,6 +53,19 @@ def test_an_idle_client_and_its_watch_outlive_the_only_listed_member(protocol, i
         assert world.call(1).error is None
 
 
+@pytest.mark.parametrize("refreshes", [120, 121])
+def test_an_outage_while_the_client_is_idle_does_not_lengthen_its_dials_of_hidden_members(refreshes):
+    with World("native", [NEAR] * 3, listed=1) as world:
+        assert world.call(10).error is None
+        listed, *hidden = world.members
+        for member in hidden:
+            member.state = "frozen"
+        kill(world, listed)
+        world.run(refreshes * REFRESH_SECONDS + 5)
+        listed.state = "serving"
+        assert world.call(1).error is None
+
+
 def test_a_removed_member_is_not_dialed_again_unless_it_is_listed():
     with World("native", [NEAR] * 4, listed=2) as world:
         world.watch()

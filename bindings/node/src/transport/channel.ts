@@ -279,7 +279,7 @@ export class Channel {
   async #greet(token: string, timeout: number): Promise<pb.HelloResponse> {
     const deadline = this.deadline({ timeout });
     try {
-      const { connection, address } = await this.link(deadline, 0);
+      const { connection, address } = this.#links.current ?? (await this.#links.connect(deadline, true));
       return await this.cluster.greet(connection, address, token, deadline);
     } finally {
       deadline.clear();

@@ -60,6 +60,8 @@ final class Calls implements Connection.Handler {
     private final Map<Members.Member, KvorumException> refusing = new LinkedHashMap<>();
     private long refusingSince;
     private Link current;
+    /** The Hello of the latest refresh of the members. */
+    private CompletableFuture<HelloResponse> refresh;
     private boolean backingOff;
     private boolean closed;
     private long lastId;
@@ -133,7 +135,8 @@ final class Calls implements Connection.Handler {
         if (!options.discover() || !members.wasReached()) {
             return;
         }
-        repeatHello().thenAccept(hello -> {
+        refresh = repeatHello();
+        refresh.thenAccept(hello -> {
             if (hello.getMembersCount() > 1) {
                 return;
             }
@@ -145,6 +148,10 @@ final class Calls implements Connection.Handler {
 
     /** The link for new requests. Returns null and connects if there is none yet. */
     Link link() {
+        return link(true);
+    }
+
+    private Link link(boolean isAwaited) {
         if (current == null && !backingOff && !closed) {
             Members.Member member = members.next(loop.now());
             long wait = member.notBefore - loop.now();
@@ -158,6 +165,9 @@ final class Calls implements Connection.Handler {
                 links.put(connection, current);
             }
         }
+        if (current != null) {
+            current.isAwaited |= isAwaited;
+        }
         return current == null || current.hello == null ? null : current;
     }
 
@@ -166,7 +176,8 @@ final class Calls implements Connection.Handler {
         if (urgent.isEmpty() && waiting.isEmpty() && newWrites.isEmpty()) {
             return;
         }
-        Link link = link();
+        boolean onlyRefreshWaits = unfinished.size() == 1 && unfinished.contains(refresh);
+        Link link = link(!onlyRefreshWaits);
         if (link == null) {
             return;
         }
@@ -370,7 +381,7 @@ final class Calls implements Connection.Handler {
     public void ended(Connection connection, KvorumException reason) {
         Link link = links.remove(connection);
         obstacle = reason;
-        if (connection.greetingTimedOut) {
+        if (connection.greetingTimedOut && link.isAwaited) {
             members.greetingTimedOut(connection.greetingNanos());
         } else if (connection.wasLost && link == current) {
             members.recovered();

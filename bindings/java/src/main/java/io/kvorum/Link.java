@@ -21,6 +21,11 @@ final class Link {
     long bytesInFlight;
     /** Null until the node has responded. */
     HelloResponse hello;
+    /**
+     * Whether more than a refresh of the members has waited for the dial. Only then may it lengthen later dials, or a
+     * long outage would make an idle client's next call wait long at a hidden address.
+     */
+    boolean isAwaited;
 
     Link(Members.Member member, Connection connection, long helloId) {
         this.member = member;
