@@ -17,6 +17,7 @@ import signal
 import threading
 import weakref
 from collections.abc import Callable
+from time import monotonic
 
 from kvorum._callbacks import report
 from kvorum._connections.transport import has_green_threads
@@ -25,6 +26,7 @@ from kvorum.sync.wakeup import Bell
 __all__: list[str] = []
 
 ROUND_SECONDS = 1.0
+_JOIN_STEP_SECONDS = 0.002
 
 Pump = weakref.WeakMethod[Callable[[], None]]
 
@@ -36,20 +38,33 @@ class _IdleEngines:
         self._pumps: dict[Pump, None] = {}
         self._bell = Bell()
         self._running = threading.Lock()
+        self._thread: threading.Thread | None = None
 
     def add(self, pump: Pump) -> None:
         self._pumps[pump] = None
         if not self._running.locked():
             with contextlib.suppress(RuntimeError):  # the interpreter is exiting, or has no thread to spare
-                _start_without_signals(threading.Thread(target=self._run, name="kvorum-members", daemon=True))
+                thread = threading.Thread(target=self._run, name="kvorum-members", daemon=True)
+                _start_without_signals(thread)
+                self._thread = thread
 
     def discard(self, pump: Pump) -> None:
+        """Forget an engine. After the last one, wait for the end of the thread, so that close() leaves none behind."""
         self._pumps.pop(pump, None)
-        if not self._pumps:
-            self._bell.ring()
+        thread = self._thread
+        if self._pumps:
+            return
+        self._bell.ring()
+        if thread is None or thread is threading.current_thread() or has_green_threads():
+            return
+        until = monotonic() + ROUND_SECONDS
+        # The wait has steps, because an engine that is added meanwhile keeps the thread running.
+        while thread.is_alive() and not self._pumps and monotonic() < until:
+            thread.join(_JOIN_STEP_SECONDS)
 
     def stop(self) -> None:
         """Forget all engines, and wait for the end of the thread's round."""
+        self._thread = None  # it may be frozen when a finalizer calls discard()
         self._pumps.clear()
         self._bell.ring()
         if self._running.acquire(timeout=ROUND_SECONDS):

@@ -257,3 +257,20 @@ def test_the_thread_takes_no_blocked_signal_and_holds_no_lock_at_the_exit(before
         ]
         done = subprocess.run([sys.executable, "-c", "\n".join(lines)], capture_output=True, timeout=HANG_SECONDS)
     assert (done.returncode, done.stdout) == (0, b"True\n"), done.stderr
+
+
+def test_no_thread_outlives_the_closing_of_the_last_client():
+    program = """
+import threading, weakref
+from kvorum.sync import idle_engines
+
+class Engine:
+    def pump(self): ...
+
+engine = Engine()
+for _ in range(20):
+    idle_engines.add(pump := weakref.WeakMethod(engine.pump))
+    idle_engines.discard(pump)
+    assert threading.active_count() == 1
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=HANG_SECONDS)
