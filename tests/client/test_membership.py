@@ -181,6 +181,7 @@ def test_a_synchronous_client_follows_without_a_call(hurried):
         first.members = [second.endpoint]
         eventually(lambda: second.address in client._channel.endpoints, what="the new member")
         first.close()
+        client.get("k")  # without a session, a put would fail if it were sent on the closed connection
         client.put("k", "v")
         assert second.store.kvs[b"k"].value == b"v"
 
