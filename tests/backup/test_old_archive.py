@@ -81,6 +81,7 @@ def assert_no_growth(young, old, *ignored):
         assert old[kind] <= 1.5 * young[kind], (kind, young, old)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["directory", "bucket"])
 def test_one_point_costs_the_same_at_any_age(kind, tmp_path, request, monkeypatch):
     server = request.getfixturevalue("fake_s3") if kind == "bucket" else None

@@ -126,6 +126,7 @@ def test_new_password_is_etcdctls_with_a_warning_if_shortened_or_empty(
     assert (warning in err, b"Warning" in err) == (True, bool(warning))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("words", ["--user=ada get k", "make-mirror --dest-user=ada 127.0.0.1:1"])
 def test_empty_login_password_on_standard_input_gets_a_warning(words: str) -> None:
     _, _, err = ctl("--endpoints=https://unused", *words.split())

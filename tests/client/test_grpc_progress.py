@@ -80,6 +80,7 @@ def test_progress_that_overtakes_events_on_an_old_etcd_makes_no_watch_skip_them(
     assert starts == [2, 2]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("start_revision", "revision"), [(0, 6), (7, 6), (2, 7)])
 def test_dropped_requests_do_not_delay_the_progress_of_a_later_watch(peer, client, start_revision, revision):
     """A server drops them while a watch is behind."""

@@ -71,6 +71,7 @@ def test_an_unread_connection_stays_up_and_loses_nothing() -> None:
     assert told(SLEEPER) == str(COUNT)
 
 
+@pytest.mark.integration
 def test_the_end_of_an_unread_connection_does_not_end_the_process() -> None:
     """With a full queue, the next heartbeat after the peer's end would abort the process."""
     assert told(MOURNER) == "connection lost"

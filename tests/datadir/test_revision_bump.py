@@ -52,6 +52,7 @@ def test_the_settings_may_stay(member: Survivor) -> None:
         check_bumped_once(member)
 
 
+@pytest.mark.integration(except_every=5)
 @pytest.mark.parametrize("point", [*UNCOMMITTED, *COMMITTED, *INSTALLING])
 def test_the_member_is_never_alone_without_the_bump(member: Survivor, point: str) -> None:
     def hit(name: str) -> None:

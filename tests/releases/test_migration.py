@@ -144,6 +144,7 @@ def copy_at_one_moment(source: Path, target: Path) -> None:
         shutil.rmtree(target, ignore_errors=True)
 
 
+@pytest.mark.integration
 def test_after_a_crash_at_any_step_the_old_files_are_intact_or_the_next_start_finishes(
     member: driver.Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -69,6 +69,7 @@ def test_killed_cluster_keeps_its_data(tmp_path: Path, release: str) -> None:
             eventually(lambda peers=peers: len(json.loads(peers.read_text())) == 2, what="the ids of the peers' logs")
 
 
+@pytest.mark.integration(except_every=7)
 @pytest.mark.parametrize("release", RELEASES)
 def test_stopped_member_with_a_separate_wal_and_store_keeps_its_data(tmp_path: Path, release: str) -> None:
     with recorded(release, "stopped", tmp_path) as cluster:

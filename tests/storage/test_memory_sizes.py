@@ -100,6 +100,7 @@ def sized(sizes: Sizes) -> Iterator[None]:
         memory.adopt(before)
 
 
+@pytest.mark.integration
 def test_members_of_any_size_apply_entries_identically(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every size of the small members is a few bytes, so that the entries exceed them."""
     members = [derive(LARGE_BYTES), *(Sizes(**dict.fromkeys(asdict(SIZES), size)) for size in (8, 200))]

@@ -217,6 +217,7 @@ def test_a_full_gateway_gives_no_client_a_copy_of_a_slice(from_ring: bool, monke
     assert not any(world.missing(world.watches[place][1]) for place in places)
 
 
+@pytest.mark.integration
 def test_readers_that_share_a_slice_and_stall_stay_within_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each one's part of the shared slice is so small that it always has room."""
     monkeypatch.setattr(SIZES, "building", 30 << 20)
@@ -263,6 +264,7 @@ def test_a_reader_that_never_pauses_catches_up_behind_a_gateway_that_is_often_fu
     assert world.catches_up([watch], each_turn, lag=BEHIND - 4)
 
 
+@pytest.mark.integration(except_every=3)
 @pytest.mark.parametrize("room", [3, 10, 30])
 def test_watchers_that_catch_up_share_an_overloaded_gateway(room: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.serving.outbox.FRAME_BYTES", 200)

@@ -256,6 +256,7 @@ def test_a_name_is_resolved_again_if_it_led_to_another_member(world: World) -> N
     world.deliver(stayer, mover)
 
 
+@pytest.mark.integration
 def test_a_refusal_at_the_old_address_is_no_loss(world: World) -> None:
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
     world.deliver(stayer, mover)

@@ -223,6 +223,7 @@ def test_a_copy_of_a_store_without_its_manifest_fails(owner, tmp_path):
         copies.assemble(owner.path, tmp_path / "copy")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("has_blobs", [False, True])
 def test_views_and_snapshots_have_all_that_was_flushed_during_rollovers(owner, tmp_path, has_blobs):
     if has_blobs:

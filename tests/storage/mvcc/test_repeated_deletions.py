@@ -142,6 +142,7 @@ def costs(shape, runs, settled):
     return found
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("settled", [True, False])
 @pytest.mark.parametrize("shape", SHAPES)
 def test_an_old_store_costs_at_most_twice_a_young_one(shape, settled):
