@@ -47,8 +47,11 @@ STEP_EVENTS = 6
 HEAD_SECONDS = 5.0
 BODY_SECONDS = 60.0
 PROBE_SECONDS = 0.35
-STALLED_SECONDS = 1.0
-"""A stop does not wait for the end of a stream whose connection has taken no output for this long."""
+STALLED_SECONDS = 5.0
+"""A stop does not wait for the end of a stream whose output has been backed up for this long.
+
+A client that reads steadily can also take seconds to empty the kernel's buffer, and only that counts as progress.
+"""
 
 
 class _Response:
