@@ -110,10 +110,10 @@ def _create(path: str) -> None:
         os.chmod(path, 0o600)  # fails for another user's empty file, which must not receive the values
 
 
-def _make_private(path: str) -> None:
-    """Restrict a state file and its journal to their owner, because values may be secret.
+def _make_private(path: str) -> bool:
+    """Restrict a state file and its journal to their owner, because values may be secret. Returns whether that worked.
 
-    Only warns if that fails, as for a colleague's plan or on a file system without modes. After a compaction, an
+    Only warns if it fails, as for a colleague's plan or on a file system without modes. After a compaction, an
     unfinished plan can be the only way to finish its undo.
     """
     try:
@@ -122,6 +122,8 @@ def _make_private(path: str) -> None:
                 os.chmod(name, 0o600)
     except OSError as error:
         logging.getLogger("kvorum").warning(f"others may read the values in {path}: chmod failed: {error.strerror}")
+        return False
+    return True
 
 
 class PlanFile:
@@ -137,14 +139,16 @@ class PlanFile:
         self.path = "" if path is None else os.path.abspath(path)
         self.head: Head | None = None
         self._saved_head: Head | None = None  # without the changes of record()
+        self._is_shared = False  # it is another user's file, and others may read it
         with self._errors():
+            is_foreign = os.path.exists(self.path) and os.stat(self.path).st_uid != os.geteuid()
             if self.path:
                 _create(self.path)
             self._db = sqlite3.connect(self.path, timeout=0, check_same_thread=False)
             try:
                 self._load()
-                if self.path:
-                    _make_private(self.path)  # only after _load() has shown that the file is a plan
+                if self.path and not _make_private(self.path):  # only after _load() has shown that the file is a plan
+                    self._is_shared = is_foreign
             except BaseException:
                 self._db.close()
                 raise
@@ -176,6 +180,9 @@ class PlanFile:
             return self._db.execute(sql, arguments).fetchall()
 
     def clear(self) -> None:
+        """Empty the file for a new plan. Raises UndoError if the new values would go into another user's file."""
+        if self._is_shared:
+            raise UndoError(f"cannot save a new plan in {self.path}: it belongs to another user. Name another file")
         with self._errors(), self._db:
             for table in ("head", "keys", "contents"):
                 self._db.execute(f"DELETE FROM {table}")

@@ -47,7 +47,7 @@ def test_a_saved_plan_that_others_can_read_is_made_private(tmp_path: Path) -> No
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_saved_plan_of_another_owner_is_resumed_but_an_empty_file_is_refused(
+def test_a_saved_plan_of_another_owner_is_resumed_but_gets_no_new_values(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     saved = tmp_path / "saved"
@@ -57,7 +57,11 @@ def test_a_saved_plan_of_another_owner_is_resumed_but_an_empty_file_is_refused(
     for path in (saved, empty):
         path.chmod(0o660)
     monkeypatch.setattr(os, "chmod", Mock(side_effect=PermissionError(errno.EPERM, "Operation not permitted")))
-    PlanFile(saved).close(remove=False)
+    monkeypatch.setattr(os, "geteuid", lambda: saved.stat().st_uid + 1)
+    file = PlanFile(saved)
+    with pytest.raises(UndoError, match="belongs to another user"):
+        file.clear()
+    file.close(remove=False)
     assert f"others may read the values in {saved}" in caplog.text
     with pytest.raises(UndoError, match="not permitted"):
         PlanFile(empty)
