@@ -48,15 +48,30 @@ def _search(ranges: list[Range], wanted: Wanted, on_key: Callable[[bytes], None]
     with suppress(errors.PermissionDenied):
         while (kvs := (yield from stream.page())) is not None:
             # A prune keeps the file's keys, the keys that it is told to spare, and by default those on a lease.
-            lacking = [kv.key for kv in kvs if kv.key not in wanted.values and kv.key not in wanted.spared]
+            unowned = [kv.key for kv in kvs if wanted.overwrite_live or not kv.lease]
+            lacking = [key for key in unowned if key not in wanted.values and key not in wanted.spared]
             # The stream can also have keys between the lists, so a key must be before the end of the last list that
             # starts at or before it.
             inside = [key for key in lacking if key < ranges[bisect_right(starts, key) - 1][1]]
             for first in range(0, len(inside), LOOKUP_KEYS):
-                # Without the values, etcd 3.7 also omits the leases.
-                for kv in (yield from look_up(inside[first : first + LOOKUP_KEYS], 0)):
-                    if kv is not None and (wanted.overwrite_live or not kv.lease):
-                        on_key(kv.key)
+                keys = inside[first : first + LOOKUP_KEYS]
+                if not wanted.overwrite_live:
+                    keys = yield from _without_lease(keys)
+                for key in keys:
+                    on_key(key)
+
+
+def _without_lease(keys: list[bytes]) -> Steps[list[bytes]]:
+    """Those of `keys` that have no lease.
+
+    etcd 3.7 omits the leases from a read without values. Values can be large, so they are read only if a comparison
+    finds a lease.
+    """
+    with suppress(errors.TooManyOps, errors.RequestTooLarge):
+        has_no_lease, _ = yield api.transaction([txn.lease(key) == 0 for key in keys])
+        if has_no_lease:
+            return keys
+    return [kv.key for kv in (yield from look_up(keys, 0)) if kv is not None and not kv.lease]
 
 
 def _suits_one_read(start: bytes, end: bytes, wanted: Wanted) -> Steps[bool]:

@@ -55,6 +55,21 @@ def test_many_keys_between_the_lists_are_not_read(monkeypatch) -> None:
     assert leftovers(world, [b"a/", b"z/"]) == read == [b"a/1", b"z/1"]
 
 
+def test_no_value_is_read() -> None:
+    world = World()
+    world.grant(7)
+    world.put(b"a/1", b"large", lease=7)
+    world.put(b"a/2", b"large")
+
+    def expect_no_value(step, perform):
+        response = perform()
+        assert "large" not in str(response)
+        return response
+
+    world.intercept = expect_no_value
+    assert leftovers(world, [b"a/"]) == [b"a/2"]
+
+
 def test_a_leased_key_is_not_named_if_a_read_without_values_omits_its_lease() -> None:
     world = World()
     world.grant(7)
