@@ -25,7 +25,8 @@ from kvorum._callbacks import report
 from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import SyncClient, SyncWatch
 from kvorum.core.watch import WatchOptions
-from kvorum.errors import Compacted, KvorumError, Refused
+from kvorum.core.watch_refusals import PATIENCE_SECONDS
+from kvorum.errors import Compacted, KvorumError, Refused, Unreachable
 from kvorum.results import DeleteEvent, WatchResponse
 from kvorum.txn import Key, to_bytes
 
@@ -161,6 +162,14 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         self._state = _State(fresh, max(self._state.revision, what.revision))
         return changed
 
+    def _ends_reload(self, error: KvorumError, began: float) -> bool:
+        """Whether `error` ends a reload that has begun at the monotonic time `began`.
+
+        A refused CURVE key, which is also an Unreachable, gets as much time as a running watch gives it.
+        """
+        may_pass = isinstance(error, Unreachable) and time.monotonic() - began < PATIENCE_SECONDS
+        return isinstance(error, Refused) and not may_pass
+
     def _current(self) -> _State:
         """The present state. Unless the view is closed, raises if it has failed or belongs to the parent of a fork."""
         if not self._closed:
@@ -265,12 +274,13 @@ class View(BaseView):
 
         Raises Refused if the cluster refuses the read, and ClientClosed if the client has been closed.
         """
+        began = time.monotonic()
         while not self._closed:
             try:
                 self._responses, self._cancel = self._read()
                 return
             except KvorumError as error:
-                if isinstance(error, Refused):
+                if self._ends_reload(error, began):
                     raise
             time.sleep(RETRY_SECONDS)
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import time
 from collections.abc import Callable
 from typing import Self
 
 from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient, AsyncWatch
-from kvorum.errors import Compacted, KvorumError, Refused
+from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.view import RETRY_SECONDS, BaseView, Changed, Changes
 from kvorum.txn import Key
 
@@ -68,11 +69,12 @@ class View(BaseView):
 
         Raises Refused if the cluster refuses the read, and ClientClosed if the client has been closed.
         """
+        began = time.monotonic()
         while True:
             try:
                 return await self._read()
             except KvorumError as error:
-                if isinstance(error, Refused):
+                if self._ends_reload(error, began):
                     raise
             await asyncio.sleep(RETRY_SECONDS)
 
