@@ -23,10 +23,11 @@ from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
 from kvorum._callbacks import report
 from kvorum.core.ending import ClientClosed
+from kvorum.core.hello import KeyRefused
 from kvorum.core.interfaces import SyncClient, SyncWatch
 from kvorum.core.watch import WatchOptions
-from kvorum.core.watch_refusals import PATIENCE_SECONDS
-from kvorum.errors import Compacted, KvorumError, Refused, Unreachable
+from kvorum.core.watch_refusals import Refusals
+from kvorum.errors import Compacted, KvorumError, Refused
 from kvorum.results import DeleteEvent, WatchResponse
 from kvorum.txn import Key, to_bytes
 
@@ -162,13 +163,15 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         self._state = _State(fresh, max(self._state.revision, what.revision))
         return changed
 
-    def _ends_reload(self, error: KvorumError, began: float) -> bool:
-        """Whether `error` ends a reload that has begun at the monotonic time `began`.
+    def _ends_reload(self, error: KvorumError, refusals: Refusals) -> bool:
+        """Whether `error` ends a reload. `refusals` counts those of the client's key during that reload.
 
-        A refused CURVE key, which is also an Unreachable, gets as much time as a running watch gives it.
+        A refused CURVE key gets as much time as a running watch gives it.
         """
-        may_pass = isinstance(error, Unreachable) and time.monotonic() - began < PATIENCE_SECONDS
-        return isinstance(error, Refused) and not may_pass
+        if not isinstance(error, KeyRefused):
+            return isinstance(error, Refused)
+        refusals.add(time.monotonic())
+        return refusals.are_permanent
 
     def _current(self) -> _State:
         """The present state. Unless the view is closed, raises if it has failed or belongs to the parent of a fork."""
@@ -274,13 +277,13 @@ class View(BaseView):
 
         Raises Refused if the cluster refuses the read, and ClientClosed if the client has been closed.
         """
-        began = time.monotonic()
+        refusals = Refusals()
         while not self._closed:
             try:
                 self._responses, self._cancel = self._read()
                 return
             except KvorumError as error:
-                if self._ends_reload(error, began):
+                if self._ends_reload(error, refusals):
                     raise
             time.sleep(RETRY_SECONDS)
 

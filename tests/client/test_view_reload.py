@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -23,19 +24,17 @@ def reload_async(outcomes):
     asyncio.run(aio_view.View._reload(Mock(_read=AsyncMock(side_effect=outcomes), _ends_reload=ends_reload)))
 
 
-def ends_reload(error, began):
-    return view.BaseView._ends_reload(None, error, began)
+def ends_reload(error, refusals):
+    return view.BaseView._ends_reload(None, error, refusals)
 
 
 @pytest.mark.parametrize("reload", [reload_sync, reload_async])
 def test_a_refused_key_is_outlasted_for_a_while_and_a_lost_permission_is_not(reload, monkeypatch):
-    for module in (view, aio_view):
-        monkeypatch.setattr(module, "RETRY_SECONDS", 0)
+    monkeypatch.setattr(aio_view, "RETRY_SECONDS", 0)
+    monkeypatch.setattr(view, "time", Mock(monotonic=itertools.count(step=10).__next__))
     success = (Mock(), Mock())
-    reload([KEY_REFUSED, errors.Unreachable(), success])
+    reload([*[errors.Unreachable()] * 100, *[KEY_REFUSED] * 5, success])
     with pytest.raises(errors.PermissionDenied):
         reload([errors.PermissionDenied(), success])
-    monkeypatch.setattr(view, "PATIENCE_SECONDS", 0)
-    reload([errors.Unreachable(), success])
     with pytest.raises(errors.Refused):
-        reload([KEY_REFUSED, success])
+        reload([*[KEY_REFUSED] * 8, success])

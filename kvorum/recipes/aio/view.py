@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
-import time
 from collections.abc import Callable
 from typing import Self
 
 from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient, AsyncWatch
+from kvorum.core.watch_refusals import Refusals
 from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.view import RETRY_SECONDS, BaseView, Changed, Changes
 from kvorum.txn import Key
@@ -69,12 +69,12 @@ class View(BaseView):
 
         Raises Refused if the cluster refuses the read, and ClientClosed if the client has been closed.
         """
-        began = time.monotonic()
+        refusals = Refusals()
         while True:
             try:
                 return await self._read()
             except KvorumError as error:
-                if self._ends_reload(error, began):
+                if self._ends_reload(error, refusals):
                     raise
             await asyncio.sleep(RETRY_SECONDS)
 
