@@ -157,7 +157,10 @@ def _lost_member_file(seen: Observation) -> Decision | None:
         )
     if seen.has_segments or any(files.meaning(name) is Meaning.MEMBER_DATA for name in seen.content):
         return _refuse(
-            Exit.DAMAGED, f"{seen.data_dir} holds a member's data, but its member.json is missing: its owner is unknown"
+            Exit.DAMAGED,
+            f"{seen.data_dir} holds a member's data, but its member.json is missing: its owner is unknown. If that "
+            "file is lost, remove the member with `kvorumctl member remove` and add a new one with an empty directory, "
+            "or restore a snapshot",
         )
     return None
 

@@ -49,7 +49,7 @@ def test_a_seed_replays_exactly():
     assert run(steps, 1).digest == run(steps, 1).digest != run(steps, 2).digest
 
 
-@fixed_or_new([*range(3, 200), 362, 396, 514])
+@fixed_or_new([*range(3, 200), 362, 396, 514, 276342485281])
 def test_many_seeds(seeds):
     for seed in seeds():
         run(draw(seed), seed)
