@@ -197,11 +197,15 @@ def run(scenario: Scenario, seed: int = 0, trace: Callable[[str], None] | None =
 def _recovery_seconds(scenario: Scenario, limits: PeerNetwork, transfer: float) -> float:
     """The time in which every member must serve again.
 
-    The values cross the link towards the leader, and then up to twice from it. A client calls once a second. Only a
-    fault that takes time can cost the detection of a stuck connection, and an election.
+    The values cross the link towards the leader, and then up to twice from it. If the leader had them before the fault,
+    their repetition becomes a second entry, which crosses once more: the follower rejects it while it lacks the first.
+    A client calls once a second. Only a fault that takes time can cost the detection of a stuck connection, and an
+    election.
     """
     round_trip = 2 * scenario.delay_ms / 1000
     seconds = 3.5 * transfer + 10 * round_trip + 1.5
+    if scenario.fault is Fault.RESET and scenario.progress > 1 and not scenario.at_leader:
+        seconds += transfer
     if scenario.fault not in (Fault.NONE, Fault.RESET):
         seconds += (limits.silence_ms + 3 * limits.election_ms) / 1000
     return seconds

@@ -21,6 +21,9 @@ SCENARIOS = {
     "a reset on a narrow link": Scenario(Fault.RESET),
     "a reset of the follower's own connections": Scenario(Fault.RESET, Direction.OUT, delay_ms=20),
     "a reset of the others' connections": Scenario(Fault.RESET, Direction.IN, delay_ms=20),
+    "a reset after the leader has the values": Scenario(
+        Fault.RESET, rate=100_000, delay_ms=20, buffer_bytes=4 << 20, puts=20, size=12_500, progress=1.44
+    ),
     "a backlog without a fault": Scenario(Fault.NONE, rate=500_000),
     "a refusal that moves a backlog to the return path": Scenario(Fault.REFUSAL, Direction.OUT, seconds=0.3),
 }
