@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import itertools
 import math
 import time
@@ -289,3 +290,5 @@ def test_late_writes_are_harmless(scene: Scene, monkeypatch: pytest.MonkeyPatch)
 def test_late_writes_are_harmless_on_further_seeds(scene: Scene, seeds: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     for seed in seeds():
         play(scene, seed, monkeypatch)
+        if not seed % 100:
+            gc.collect()  # the collector does not see how much memory a store holds in C
