@@ -154,18 +154,19 @@ def check(case, directory):
         process = cluster.pid(0, "apply")
         follow_the_manual(cluster)
 
-        eventually(lambda: file_bytes(cluster) <= before, what=f"files of at most {before:.0f} bytes")
-        print(f"{file_bytes(cluster) >> 20} MiB in files, {free_bytes(disk) >> 20} MiB free")
         assert client.get_prefix_response("b/", count_only=True).count == writer.keys // 2
-        if case.key_bytes > case.value_bytes and not writer.write():
+        # The names of the deleted keys stay in the history until the manual's second deletion and compaction.
+        if case.key_bytes > case.value_bytes:
             client.delete(client.get_prefix_response("b/", keys_only=True, limit=1).kvs[0].key)
             follow_the_manual(cluster)
+        eventually(lambda: file_bytes(cluster) <= before, what=f"files of at most {before:.0f} bytes")
+        print(f"{file_bytes(cluster) >> 20} MiB in files, {free_bytes(disk) >> 20} MiB free")
         eventually(writer.write, what="an accepted write")
         assert cluster.pid(0, "apply") == process
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", [*range(24), 57007517654])
 def test_the_remedy_frees_space_and_writes_work_again(tmp_path, seed):
     check(random_case(seed), tmp_path)
 
