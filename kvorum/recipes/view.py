@@ -260,9 +260,13 @@ class View(BaseView):
         """
         try:
             while not self._closed:
-                with contextlib.suppress(KvorumError):  # if the cause persists, the reload meets it too
+                try:
                     for response in self._responses:
                         self._announce(self._follow(response))
+                except KeyRefused:  # the watch has already waited for the key
+                    raise
+                except KvorumError:  # if the cause persists, the reload meets it too
+                    pass
                 self._reload()
         except BaseException as error:
             with self._changed:

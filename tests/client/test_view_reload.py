@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
@@ -38,3 +38,16 @@ def test_a_refused_key_is_outlasted_for_a_while_and_a_lost_permission_is_not(rel
         reload([errors.PermissionDenied(), success])
     with pytest.raises(errors.Refused):
         reload([*[KEY_REFUSED] * 8, success])
+
+
+def test_a_watch_that_has_given_up_on_the_key_ends_the_view_without_a_reload():
+    mock = MagicMock(_closed=False)
+    mock._responses.__iter__.side_effect = KEY_REFUSED
+    mock._reload.side_effect = AssertionError
+    view.View._run(mock)
+    assert mock._failure is KEY_REFUSED
+
+    responses = MagicMock()
+    responses.__aiter__.side_effect = KEY_REFUSED
+    with pytest.raises(errors.Refused):
+        asyncio.run(aio_view.View._run(mock, responses))

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Self
 
 from kvorum.core.ending import ClientClosed
+from kvorum.core.hello import KeyRefused
 from kvorum.core.interfaces import AsyncClient, AsyncWatch
 from kvorum.core.watch_refusals import Refusals
 from kvorum.errors import Compacted, KvorumError
@@ -53,10 +54,14 @@ class View(BaseView):
 
     async def _run(self, responses: AsyncWatch) -> None:
         while True:
-            with contextlib.suppress(KvorumError):  # if the cause persists, the reload meets it too
+            try:
                 async with responses:
                     async for response in responses:
                         await self._announce(self._follow(response))
+            except KeyRefused:  # the watch has already waited for the key
+                raise
+            except KvorumError:  # if the cause persists, the reload meets it too
+                pass
             responses = await self._reload()
 
     def _ended(self, task: asyncio.Task[None]) -> None:
