@@ -156,12 +156,12 @@ def _lost_member_file(seen: Observation) -> Decision | None:
             f"{problem} is empty. Mount that file system, or give the --data-dir that the member had last",
         )
     if seen.has_segments or any(files.meaning(name) is Meaning.MEMBER_DATA for name in seen.content):
-        return _refuse(
-            Exit.DAMAGED,
-            f"{seen.data_dir} holds a member's data, but its member.json is missing: its owner is unknown. If that "
-            "file is lost, remove the member with `kvorumctl member remove` and add a new one with an empty directory, "
-            "or restore a snapshot",
+        problem = f"{seen.data_dir} holds a member's data, but its member.json is missing: its owner is unknown"
+        remedy = (
+            "If that file is lost and the other members serve, remove this one with `kvorumctl member remove` and add "
+            "a new one with an empty directory"
         )
+        return _refuse(Exit.DAMAGED, problem if seen.wrong_path else f"{problem}. {remedy}")
     return None
 
 
