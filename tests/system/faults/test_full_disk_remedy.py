@@ -18,7 +18,7 @@ import pytest
 
 import kvorum
 from kvorum import errors
-from storage.sizes.disk import DiskSizes
+from storage.sizes.disk import LONG_KEY_BYTES, DiskSizes
 from tests.conftest import environment
 from tests.seeds import new_seeds, open_ended
 from tests.support.manual import commands
@@ -125,6 +125,12 @@ def follow_the_manual(cluster):
     assert done.returncode == 0, done.stderr + cluster.log(0)[-2000:]
 
 
+def forget_deleted_names(cluster, client):
+    """The manual's second step. The names of the last deletion stay in the history until another one is compacted."""
+    client.delete(client.get_prefix_response("b/", keys_only=True, limit=1).kvs[0].key)
+    follow_the_manual(cluster)
+
+
 def check(case, directory):
     print(case)
     cluster = Cluster(directory, 1)
@@ -155,12 +161,12 @@ def check(case, directory):
         follow_the_manual(cluster)
 
         assert client.get_prefix_response("b/", count_only=True).count == writer.keys // 2
-        # The names of the deleted keys stay in the history until the manual's second deletion and compaction.
-        if case.key_bytes > case.value_bytes:
-            client.delete(client.get_prefix_response("b/", keys_only=True, limit=1).kvs[0].key)
-            follow_the_manual(cluster)
+        if case.key_bytes > max(case.value_bytes, LONG_KEY_BYTES):
+            forget_deleted_names(cluster, client)
         eventually(lambda: file_bytes(cluster) <= before, what=f"files of at most {before:.0f} bytes")
         print(f"{file_bytes(cluster) >> 20} MiB in files, {free_bytes(disk) >> 20} MiB free")
+        if case.key_bytes > case.value_bytes and not writer.write():
+            forget_deleted_names(cluster, client)
         eventually(writer.write, what="an accepted write")
         assert cluster.pid(0, "apply") == process
 
