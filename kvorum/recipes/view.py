@@ -26,7 +26,7 @@ from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import KeyRefused
 from kvorum.core.interfaces import SyncClient, SyncWatch
 from kvorum.core.watch import WatchOptions
-from kvorum.core.watch_refusals import Refusals
+from kvorum.core.watch_refusals import PATIENCE_SECONDS
 from kvorum.errors import Compacted, KvorumError, Refused
 from kvorum.results import DeleteEvent, WatchResponse
 from kvorum.txn import Key, to_bytes
@@ -163,15 +163,16 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         self._state = _State(fresh, max(self._state.revision, what.revision))
         return changed
 
-    def _ends_reload(self, error: KvorumError, refusals: Refusals) -> bool:
-        """Whether `error` ends a reload. `refusals` counts those of the client's key during that reload.
+    def _ends_reload(self, error: KvorumError, refusals: list[float]) -> bool:
+        """Whether `error` ends a reload. `refusals` collects the times of the reload's latest refusals of the key.
 
         A refused CURVE key gets as much time as a running watch gives it.
         """
         if not isinstance(error, KeyRefused):
+            refusals.clear()
             return isinstance(error, Refused)
-        refusals.add(time.monotonic())
-        return refusals.are_permanent
+        refusals.append(time.monotonic())
+        return refusals[-1] - refusals[0] >= PATIENCE_SECONDS
 
     def _current(self) -> _State:
         """The present state. Unless the view is closed, raises if it has failed or belongs to the parent of a fork."""
@@ -281,7 +282,7 @@ class View(BaseView):
 
         Raises Refused if the cluster refuses the read, and ClientClosed if the client has been closed.
         """
-        refusals = Refusals()
+        refusals: list[float] = []
         while not self._closed:
             try:
                 self._responses, self._cancel = self._read()

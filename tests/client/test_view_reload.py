@@ -31,13 +31,13 @@ def ends_reload(error, refusals):
 @pytest.mark.parametrize("reload", [reload_sync, reload_async])
 def test_a_refused_key_is_outlasted_for_a_while_and_a_lost_permission_is_not(reload, monkeypatch):
     monkeypatch.setattr(aio_view, "RETRY_SECONDS", 0)
-    monkeypatch.setattr(view, "time", Mock(monotonic=itertools.count(step=10).__next__))
+    monkeypatch.setattr(view, "time", Mock(monotonic=itertools.count(step=30).__next__))
     success = (Mock(), Mock())
-    reload([*[errors.Unreachable()] * 100, *[KEY_REFUSED] * 5, success])
+    reload([*[errors.Unreachable(), KEY_REFUSED, KEY_REFUSED] * 10, success])
     with pytest.raises(errors.PermissionDenied):
         reload([errors.PermissionDenied(), success])
     with pytest.raises(errors.Refused):
-        reload([*[KEY_REFUSED] * 8, success])
+        reload([*[KEY_REFUSED] * 3, success])
 
 
 def test_a_watch_that_has_given_up_on_the_key_ends_the_view_without_a_reload():

@@ -15,7 +15,6 @@ from typing import Self
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import KeyRefused
 from kvorum.core.interfaces import AsyncClient, AsyncWatch
-from kvorum.core.watch_refusals import Refusals
 from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.view import RETRY_SECONDS, BaseView, Changed, Changes
 from kvorum.txn import Key
@@ -74,7 +73,7 @@ class View(BaseView):
 
         Raises Refused if the cluster refuses the read, and ClientClosed if the client has been closed.
         """
-        refusals = Refusals()
+        refusals: list[float] = []
         while True:
             try:
                 return await self._read()
