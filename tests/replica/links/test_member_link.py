@@ -119,6 +119,13 @@ class World:
         others = {STAYER: MOVER, MOVER: STAYER}
         self.until(lambda: all(member.has_confirmed(others[member.config.member_id]) for member in members))
 
+    def settle(self, *members: Member) -> None:
+        """Like `confirm`, and wait until a silence no longer makes these dial again before its limit."""
+        others = {STAYER: MOVER, MOVER: STAYER}
+        self.confirm(*members)
+        self.until(lambda: not any(member.may_suspect_a_move(others[member.config.member_id]) for member in members))
+        self.confirm(*members)
+
     def caller(self, at: Member) -> Caller:
         socket = self._stack.enter_context(self._stack.enter_context(zmq.Context()).socket(zmq.DEALER))
         socket.linger = 0
@@ -204,10 +211,7 @@ def test_a_stuck_connection_is_reported_and_replaced(world: World, direction: st
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: url_of_stayer})
     world.deliver(stayer, mover)
     world.deliver(mover, stayer)
-    dialling = [stayer, mover] if url_of_stayer == STAYER else [stayer]
-    world.confirm(*dialling)
-    world.until(lambda: not stayer.may_suspect_a_move(MOVER))  # or it can dial again before it reports anything
-    world.confirm(*dialling)
+    world.settle(*([stayer, mover] if url_of_stayer == STAYER else [stayer]))
     assert not stayer.link.stuck_peers()
     stayer.were_stuck.clear()
     accepted = relay.accepted
@@ -236,7 +240,7 @@ def test_a_path_that_passes_only_probes_is_avoided_for_a_while(world: World, mon
 def test_a_message_may_take_longer_than_the_limit_on_silence(world: World) -> None:
     relay = world.relay(MOVER)
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
-    world.confirm(stayer, mover)
+    world.settle(stayer, mover)
     relay.bytes_per_second = 32_000
     world.deliver(stayer, mover)
     accepted = relay.accepted
