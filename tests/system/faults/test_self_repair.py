@@ -289,6 +289,16 @@ def run_dir(cluster: Cluster) -> Path:
     return Path(json.loads((cluster.data_dir(0) / "pids.json").read_text())["run_dir"])
 
 
+def remove_run_dir(path: Path, top: Path) -> None:
+    """Remove the tree `top` until `path` is gone. The running node can create a file there meanwhile."""
+
+    def is_gone() -> bool:
+        shutil.rmtree(top, ignore_errors=True)
+        return not path.exists()
+
+    eventually(is_gone)
+
+
 @pytest.mark.parametrize("entry", ["all", *(pytest.param(name, marks=soak) for name in ("calls", "raft", "base"))])
 def test_a_node_moves_to_a_new_run_directory_when_its_own_is_removed(tmp_path: Path, entry: str) -> None:
     with Cluster(tmp_path, nodes=1) as cluster:
@@ -297,7 +307,7 @@ def test_a_node_moves_to_a_new_run_directory_when_its_own_is_removed(tmp_path: P
         eventually(lambda: " serves on " in cluster.log(0))
         old = run_dir(cluster)
         if entry in ("all", "base"):
-            shutil.rmtree(old if entry == "all" else old.parent)
+            remove_run_dir(old, old if entry == "all" else old.parent)
         else:
             (old / entry).unlink()
         eventually(lambda: run_dir(cluster) != old, what="a new run directory")
@@ -317,7 +327,7 @@ def test_a_node_that_cannot_enter_its_new_run_directory_says_why_and_removes_it(
         eventually(lambda: " serves on " in cluster.log(0))
         old = run_dir(cluster)
         (cluster.data_dir(0) / NODE_KEY_NAME).mkdir()  # so the key cannot be removed
-        shutil.rmtree(old)
+        remove_run_dir(old, old)
         eventually(lambda: "cannot move to a new run directory" in cluster.log(0))
         cluster.stop(0)
         assert "Traceback" not in cluster.log(0)
