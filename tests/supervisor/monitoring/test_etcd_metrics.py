@@ -37,7 +37,6 @@ def scrape(run_dir: Path) -> str:
         initial_corrupt_check=True,
         peer_source="",
         listen_metrics=(),
-        extensive_metrics=False,
     )
     return NodeMetrics(config, lambda: {"supervisor": os.getpid()}, dict).text().decode()
 
