@@ -9,7 +9,8 @@ file is durable leaves only the other checks, and the next start writes it.
 
 refused.json keeps a refused member stopped, although the peers that refused it may be down at its next start. It
 applies to the refused log and to any new log. After a crash before the file is durable, the next start asks the peers
-again. With --auto-join, it only keeps a provisional member from being admitted (cluster/datadir/provisional.py).
+again. With --auto-join, it only keeps a provisional member from being admitted (cluster/datadir/provisional.py), and
+names the cluster that the member has asked to replace it.
 
 A member is *admitted* once it is decided that it has not lost an earlier log on which others rely. Only then does it
 participate in Raft. A *provisional* member has never participated, and can be discarded.
@@ -18,13 +19,26 @@ participate in Raft. A *provisional* member has never participated, and can be d
 from __future__ import annotations
 
 import os
-from typing import Any
+from typing import Any, NamedTuple
 
 from cluster.config.node import NodeConfig
 from cluster.datadir import provisional, records
 from cluster.datadir.data_dir import UnusableDataDir, record_successor
 from cluster.datadir.files import ADMITTED, REFUSED
 from cluster.runtime.exits import Exit
+
+
+class TargetCluster(NamedTuple):
+    """The cluster that a member with --auto-join has asked to replace it, and the peer URLs of its members then."""
+
+    history_id: int
+    peer_urls: tuple[str, ...]
+
+
+class _Record(NamedTuple):
+    log_id: int | None = None
+    reason: str = ""
+    target: TargetCluster | None = None
 
 
 class OwnLog:
@@ -40,12 +54,15 @@ class OwnLog:
         self._directory = directory
         self._log_id = log_id
         self._is_new = is_new
-        refused_id, reason = self._read(REFUSED)
-        self.is_refused = refused_id is not None and (is_new or refused_id == log_id)
+        refusal = self._read(REFUSED)
+        self._reason = refusal.reason
+        self.is_refused = refusal.log_id is not None and (is_new or refusal.log_id == log_id)
+        self.target = refusal.target if self.is_refused else None
+        """What an earlier start has given to `record_target`."""
         if self.is_refused and not may_apply:
             path = os.path.join(directory, REFUSED)
-            raise UnusableDataDir(Exit.DAMAGED, f"an earlier start was refused ({path}): {reason}")
-        self._admitted_id, _ = self._read(ADMITTED)
+            raise UnusableDataDir(Exit.DAMAGED, f"an earlier start was refused ({path}): {refusal.reason}")
+        self._admitted_id = self._read(ADMITTED).log_id
 
     @property
     def replaces_another(self) -> bool:
@@ -68,14 +85,24 @@ class OwnLog:
 
     def record_refusal(self, reason: str) -> None:
         """Record that the peers have refused this log. Raises UnusableDataDir if the disk fails."""
+        self._reason = reason
         self._write(REFUSED, {"reason": reason})
 
-    def _read(self, name: str) -> tuple[int | None, str]:
-        return records.read(self._directory, name, _decode) or (None, "")
+    def record_target(self, target: TargetCluster) -> None:
+        """Add the cluster to the recorded refusal. Raises UnusableDataDir if the disk fails."""
+        fields = {"history_id": f"{target.history_id:x}", "peer_urls": target.peer_urls}
+        self._write(REFUSED, {"reason": self._reason, "target": fields})
 
-    def _write(self, name: str, fields: dict[str, str]) -> None:
+    def _read(self, name: str) -> _Record:
+        return records.read(self._directory, name, _decode) or _Record()
+
+    def _write(self, name: str, fields: dict[str, Any]) -> None:
         records.write(self._directory, name, {"log_id": f"{self._log_id:x}", **fields})
 
 
-def _decode(fields: dict[str, Any]) -> tuple[int, str]:
-    return int(fields["log_id"], 16), str(fields.get("reason", ""))
+def _decode(fields: dict[str, Any]) -> _Record:
+    log_id = int(fields["log_id"], 16)
+    target = None
+    if stored := fields.get("target"):
+        target = TargetCluster(int(stored["history_id"], 16), tuple(map(str, stored["peer_urls"])))
+    return _Record(log_id, str(fields.get("reason", "")), target)

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.datadir import records
 from cluster.datadir.data_dir import UnusableDataDir
-from cluster.datadir.own_log import OwnLog
+from cluster.datadir.own_log import OwnLog, TargetCluster
 from cluster.runtime.exits import Exit
 
 
@@ -26,6 +26,15 @@ def test_refusal_holds_for_that_log_and_any_new_one(tmp_path: Path, log_id: int,
     with pytest.raises(UnusableDataDir, match=r"refused\.json\): the reason") as caught:
         OwnLog(str(tmp_path), log_id, is_new=is_new)
     assert caught.value.code is Exit.DAMAGED
+
+
+def test_a_refusal_keeps_its_reason_beside_the_target(tmp_path: Path) -> None:
+    target = TargetCluster(2**64 - 1, ("http://a:2380", "https://b:2380"))
+    OwnLog(str(tmp_path), 5, is_new=True).record_refusal("the reason")
+    OwnLog(str(tmp_path), 5, is_new=True, may_apply=True).record_target(target)
+    assert OwnLog(str(tmp_path), 5, is_new=True, may_apply=True).target == target
+    with pytest.raises(UnusableDataDir, match="the reason"):
+        OwnLog(str(tmp_path), 5, is_new=True)
 
 
 def test_refusal_after_a_wrong_wal_dir_does_not_lock_out_the_right_one(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from itertools import count
 
 from cluster.config.node import NodeConfig
 from cluster.datadir.contacts import Contact
+from cluster.datadir.own_log import TargetCluster
 from cluster.ipc.join import parse_response
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.sighting import Sighting
@@ -40,6 +41,7 @@ class Directory:
     def __init__(self, hosts: Hosts, host: Host, node: Node) -> None:
         self._hosts, self._host, self.node = hosts, host, node
         self.is_provisional, self.is_refused = True, False
+        self._target: TargetCluster | None = None
         self.inbox: list[Response] = []
         self.lines: list[str] = []
         self._contacts: Sequence[Contact] = ()
@@ -65,7 +67,8 @@ class Directory:
         if not self.is_provisional or not self.node.config.auto_join:
             return None
         evidence.is_barred = self.is_refused
-        return Applicant(self.node.config, evidence, self, self, self, new_id=self.node.disk.log_id)
+        new_id = self.node.disk.log_id
+        return Applicant(self.node.config, evidence, self, self, self, new_id=new_id, target=self._target)
 
     def __contains__(self, member: int) -> bool:
         return member in self.node.disk.peer_logs
@@ -75,6 +78,9 @@ class Directory:
 
     def record_refusal(self, reason: str) -> None:
         self.is_refused = True
+
+    def record_target(self, target: TargetCluster) -> None:
+        self._target = target
 
     def record_successor(self, successor: NodeConfig) -> None:
         world = self.node.world

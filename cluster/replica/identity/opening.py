@@ -82,7 +82,8 @@ class OpenedLog:
 
     def _applicant(self, evidence: Evidence) -> Applicant:
         calls = PeerCalls(self._node.peer_tls, self._node.peer_network)
-        return Applicant(self._node, evidence, calls, self.records, logger, new_id=self.wal.log_id or 1)
+        new_id = self.wal.log_id or 1
+        return Applicant(self._node, evidence, calls, self.records, logger, new_id=new_id, target=self.records.target)
 
     def _lookout(self, evidence: Evidence, settings: Settings) -> Lookout | None:
         """The `Lookout`, which watches for running clusters so that an empty founder does not begin a second one. None

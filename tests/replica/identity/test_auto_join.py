@@ -94,6 +94,9 @@ class Surroundings:
     def record_refusal(self, reason):
         self.events.append("barred")
 
+    def record_target(self, target):
+        self.events.append(f"target {target.history_id}")
+
 
 def test_a_founder_closes_its_calls_before_the_first_election():
     around = Surroundings([])
@@ -134,7 +137,7 @@ def test_an_approval_needs_the_leader_and_a_majority_and_follows_the_durable_bar
         applicant.tick(must_apply=evidence.is_barred)
     assert evidence.is_barred == (reason != "different clusters")
     if reason is None:
-        assert around.events[:2] == ["barred", (9, 4)]
+        assert around.events[:4] == ["barred", "target 9", (9, 4), (9, 4)]
     else:
         assert set(around.events) - {"barred"} == {None}
         assert reason in around.lines[-1]

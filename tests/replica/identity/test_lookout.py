@@ -5,6 +5,7 @@ import pytest
 from cluster.config.initial_cluster import Member, cluster_id, member_id
 from cluster.config.node import resolve
 from cluster.datadir import contacts
+from cluster.datadir.own_log import TargetCluster
 from cluster.ipc.message_types import FromOutsider
 from cluster.ipc.peer_messages import Introduced, Members, Removed, Verdict
 from cluster.ipc.sighting import Relation, Sighting, is_own_cluster, relation, token_fingerprint
@@ -249,11 +250,12 @@ class Surroundings:
     """Of an applicant, to which the only member of a cluster without a token consents."""
 
     def __init__(self):
-        self.approvals, self.refusals = set(), []
-        self.record_refusal = self.refusals.append
+        self.approvals, self.refusals, self.asked = set(), [], set()
+        self.record_refusal = self.record_target = self.refusals.append
 
     def ask(self, addresses, application):
         self.approvals.add(application.approved)
+        self.asked.update(addresses)
 
     def responses(self):
         return [Response(77, 7, 8, 0, Consent.GIVEN, True, read_membership(4, roster(7)))]
@@ -273,3 +275,15 @@ def test_an_applicant_replaces_no_member_of_another_cluster(is_recognized):
         applicant.tick(must_apply=evidence.is_barred)
     assert around.approvals == {(8, 4) if is_recognized else None}
     assert bool(around.refusals) == is_recognized
+
+
+@pytest.mark.parametrize(("history_id", "approval"), [(8, (8, 4)), (5, None)])
+def test_a_restarted_applicant_joins_only_its_target_at_a_recorded_address(history_id, approval):
+    around = Surroundings()
+    config = CONFIG._replace(**NO_TOKEN)
+    target = TargetCluster(history_id, (URL,))
+    applicant = Applicant(config, Evidence(is_barred=True), around, around, around, new_id=77, target=target)
+    for _ in range(4):
+        applicant.tick(must_apply=True)
+    assert "tcp://m7:2380" in around.asked
+    assert around.approvals == {approval}

@@ -115,6 +115,16 @@ class Site:
     def wait(self, seconds: str | float) -> None:
         self.world.run(self.world.now + round(float(seconds) * SECOND))
 
+    def await_removal(self, host: Host) -> None:
+        """Wait until the store of another member has no member at this host's peer URL, but at most 15 s."""
+
+        def is_removed() -> bool:
+            stores = [other.keyspace for other in self.members if other is not host and other.keyspace is not None]
+            rosters = [store.membership.members.values() for store in stores]
+            return any(all(host.url not in member.peerURLs for member in roster) for roster in rosters)
+
+        self.until(is_removed, 15)
+
     def start(self, *hosts: Host) -> None:
         """Start or restart these members; by default all that are down."""
         for host in hosts or [host for host in self.hosts if not host.is_running]:

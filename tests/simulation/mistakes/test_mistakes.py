@@ -38,6 +38,18 @@ def test_script(name):
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("past", ["wait 0", "update n1; wait 2"])
+@pytest.mark.parametrize("token", ["", "token"])
+def test_a_lone_founder_with_auto_join_restarts_between_its_removal_and_its_addition(token, past):
+    """Its settings name no other member, and the cluster no longer calls it."""
+    world = run(
+        f"plan 1 auto-join {token}; start; wait 2; {past}; add n2; start; wait 2; add n3; start; wait 2;"
+        "wipe n1; start; await-removal n1; stop n1; wait 2"
+    )
+    assert not [event for event in world.seen if event.startswith("remedy")]
+
+
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(3))
 def test_a_few_seeds(seed):
     run(draw(seed), seed)
@@ -49,7 +61,7 @@ def test_a_seed_replays_exactly():
     assert run(steps, 1).digest == run(steps, 1).digest != run(steps, 2).digest
 
 
-@fixed_or_new([*range(3, 200), 362, 396, 514, 276342485281])
+@fixed_or_new([*range(3, 200), 362, 396, 514, 276342485281, 591435729047])
 def test_many_seeds(seeds):
     for seed in seeds():
         run(draw(seed), seed)

@@ -2,7 +2,9 @@
 
 The member sends all members an *application* to be added under a new ID. Once a majority of the voters consents, with
 the leader among them, it marks the application as *approved*, and the leader changes the membership. Before that, the
-member is *barred*: it records durably that it must never participate under its present ID.
+member is *barred*: it records durably that it must never participate under its present ID. It also records the cluster
+as its *target*. Once the leader has removed the old ID, that cluster no longer calls the member, and the settings may
+name none of its members. So only this record lets a restart continue.
 
 A membership's `base` is the index of its log entry, which is 0 for the cluster's first membership. A *sighting* is a
 message that shows a running cluster.
@@ -16,7 +18,8 @@ from typing import Final, Protocol
 from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
-from cluster.ipc.sighting import Sighting, is_own_cluster
+from cluster.datadir.own_log import TargetCluster
+from cluster.ipc.sighting import Sighting, has_listed_address, is_own_cluster
 from cluster.replica.identity.auto_join.messages import Application, Consent, Response, token_digest
 from cluster.replica.identity.evidence import Evidence
 from cluster.replica.identity.refusals import BEGIN_AGAIN
@@ -63,6 +66,7 @@ class Records(Protocol):
     """The writes to the data directory that an applicant needs. Each is durable when the call returns."""
 
     def record_refusal(self, reason: str) -> None: ...
+    def record_target(self, target: TargetCluster) -> None: ...
     def record_successor(self, successor: NodeConfig) -> None: ...
 
 
@@ -71,11 +75,19 @@ class Applicant:
     its peers admit it or it has a new identity.
 
     It adds one thing to `evidence`: that the member is barred from its present ID. `new_id` is random, and the same
-    after a restart.
+    after a restart. `target` is the one that an earlier start has recorded.
     """
 
     def __init__(
-        self, config: NodeConfig, evidence: Evidence, calls: Calls, records: Records, logger: Logger, *, new_id: int
+        self,
+        config: NodeConfig,
+        evidence: Evidence,
+        calls: Calls,
+        records: Records,
+        logger: Logger,
+        *,
+        new_id: int,
+        target: TargetCluster | None = None,
     ) -> None:
         self._config = config
         self._evidence = evidence
@@ -86,7 +98,9 @@ class Applicant:
         self._own = next(member for member in config.members if member.id == config.member_id)
         self._responses: dict[tuple[int, int], tuple[int, Response]] = {}  # by cluster and sender, with their ticks
         self._announced: Mapping[int, str] = {}  # the peer URLs of the members, as one of them has last sent them
-        self._own_histories: set[int] = set()
+        self._target = target
+        self._earlier_urls = target.peer_urls if target else ()  # used until a member has called
+        self._own_histories = {target.history_id} if target else set()
         self._ticks = 0
         self._is_accepted = False
         self._reason = ""
@@ -161,7 +175,12 @@ class Applicant:
         history_id = response.cluster_id ^ response.snapshot_id
         membership = response.membership
         sighting = Sighting(response.sender, history_id, 0, membership.urls, membership.removed)
-        return history_id in self._own_histories or is_own_cluster(self._config, sighting)
+        if history_id in self._own_histories:
+            return True
+        # The operator has not named the recorded addresses, and another cluster may have taken them since.
+        if self._earlier_urls and not self._announced and not has_listed_address(self._config, sighting):
+            return False
+        return is_own_cluster(self._config, sighting)
 
     def _is_outdated(self, newest: Response) -> bool:
         """Whether the cluster in the response `newest` cannot admit this member under its present ID. An ID from
@@ -189,7 +208,12 @@ class Applicant:
 
     def _approve(self, newest: Response) -> tuple[int, int]:
         """Return the value for `Application.approved`: the cluster's ID and the index of the membership in `newest`. If
-        the cluster has already used this member's new ID, choose another one first."""
+        the cluster has already used this member's new ID, choose another one first. Record the cluster durably as the
+        target."""
+        target = TargetCluster(newest.cluster_id ^ newest.snapshot_id, _peer_urls(newest.membership.urls))
+        if target != self._target:
+            self._records.record_target(target)
+            self._target = target
         while self._new_id in newest.membership.ids:  # an operator has removed the learner
             self._new_id = (self._new_id + 1) % (1 << 64) or 1
         return newest.cluster_id, newest.membership.base
@@ -219,7 +243,7 @@ class Applicant:
         """The peer addresses to send the application to: those in --initial-cluster, and those of later members."""
         listed = [address for member in self._config.peers for address in member.addresses]
         present = newest.membership.urls if newest else self._announced
-        known = [peer_address(url) for urls in present.values() for url in urls.split(",")]
+        known = [peer_address(url) for url in _peer_urls(present) or self._earlier_urls]
         return [address for address in dict.fromkeys([*known, *listed]) if address not in self._own.addresses]
 
     def _without_cluster(self, *, must_apply: bool) -> str:
@@ -241,6 +265,11 @@ class Applicant:
             self._reason_since = self._ticks
         elif reason and (self._ticks - self._reason_since) % REPEAT_TICKS == QUIET_TICKS:
             self._logger.warn(f"this member is empty and waits (--auto-join): {reason}")
+
+
+def _peer_urls(members: Mapping[int, str]) -> tuple[str, ...]:
+    """All URLs in `members`, which has those of each member separated by commas."""
+    return tuple(url for urls in members.values() for url in urls.split(","))
 
 
 def _obstacle(newest: Response, responses: Sequence[Response]) -> str:
