@@ -11,11 +11,14 @@ Meanwhile the member takes no append and no read index. A heartbeat commits only
 this leader, so the real leader's next one refutes a false message.
 
 The majority may also use a term again. Only the data of the entries shows that, and only if the leader sends one that
-this member has. The first leader after the rollback does so, because it begins at the start of its term. Pure.
+this member has. The first leader after the rollback does so, because it begins at the start of its term. It may
+not do so again, so the refusal is recorded for later starts. A restart or another leader during the suspicion can still
+hide the difference. Pure.
 """
 
 from __future__ import annotations
 
+from cluster.datadir.files import REFUSED
 from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
 from cluster.replica.identity.refusals import LogLost
@@ -90,5 +93,7 @@ class OverwrittenEntries:
                 f"the leader has another entry {self._index} than this member: the members run on copies of "
                 "their data from different times. This directory may have writes that the others lack, so keep it. To "
                 f"continue with the others' data, run `kvorumctl member remove {self._core.id:x}` and add a new one. "
-                "If they have no quorum, restore a backup"
+                "If they have no quorum, restore a backup. To continue with this member's data instead, stop the "
+                f"others, remove {REFUSED} from its data directory, and start it with --force-new-cluster",
+                by_peers=True,
             )

@@ -55,8 +55,9 @@ def test_it_stops_if_the_leader_has_overwritten_a_committed_entry(follower, cont
     repeat(follower, STOP_TICKS - 1, heartbeat(0), append(0, 0))
     follower.sync()
     assert follower.sent_to_peers(MessageType.APPEND_REPLY) == []
-    with pytest.raises(LogLost, match=r"another entry 1 .*member remove 1"):
+    with pytest.raises(LogLost, match=r"another entry 1 .*member remove 1") as refused:
         repeat(follower, 1, heartbeat(0))
+    assert refused.value.by_peers
 
 
 def test_an_applied_entry_counts_as_committed():

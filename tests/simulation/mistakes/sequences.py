@@ -77,7 +77,9 @@ def _incident(rng: random.Random, names: list[str]) -> str:
     if rng.random() < 0.25:
         between = _incident(rng, names) if rng.random() < 0.3 else "wait 1"
         part = rng.choice(("directory", "wal", "rest"))
-        back = rng.choice((f"put-back {name} {part}; start {name}", f"roll-back; start {name}; wait 2; start"))
+        # The last pause lets a member confirm that the leader has other entries (overwritten_entries.py).
+        roll_back = f"roll-back; start {name}; wait 2; start; wait 5"
+        back = rng.choice((f"put-back {name} {part}; start {name}", roll_back))
         return f"copy {rng.choice((0, 1, 2))}; {between}; wait 1; {back}"
     mistake = f"mistake {name} {rng.choice(MISTAKES)}"
     weights = {

@@ -50,6 +50,16 @@ def test_a_lone_founder_with_auto_join_restarts_between_its_removal_and_its_addi
 
 
 @pytest.mark.integration
+def test_a_member_whose_entries_were_overwritten_stays_stopped():
+    world = run(
+        "plan 1 auto-join; start; wait 2; add n2; start n2; wait 2; add n3; start n3; wait 2;"
+        "copy 1; roll-back; start n2; wait 2; start; wait 5; start",
+        700000000111,
+    )
+    assert world.seen["remedy_add_again"] == 1
+
+
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(3))
 def test_a_few_seeds(seed):
     run(draw(seed), seed)
