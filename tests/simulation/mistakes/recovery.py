@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+from cluster.datadir.files import REFUSED
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.simulation.mistakes.clients import call, check
@@ -72,6 +73,16 @@ def _empty(site: Site, host: Host, line: str) -> bool:
     return True
 
 
+def _forget_refusal(site: Site, host: Host, line: str) -> bool:
+    refusal = host.directory / REFUSED
+    remaining = {one.facts.cluster for one in site.hosts}
+    is_gone = bool(site.main_cluster()) and remaining.isdisjoint(host.facts.reached_by)
+    if host.has_lost_data or not is_gone or not refusal.exists():
+        return False
+    refusal.unlink()
+    return True
+
+
 def _set(host: Host, name: str, value: str) -> bool:
     is_new = host.settings.get(name) != value
     host.settings[name] = value
@@ -86,6 +97,7 @@ REMEDIES: dict[str, Callable[[Site, Host, str], bool]] = {
     r"--initial-cluster (doesn't match|must name) the cluster's members": _list_members,
     r"kvorumctl member (add|remove)|add it with `member add`|permanently removed": _add_again,
     _EMPTY_IT: _empty,
+    rf"gone for good, delete \S+/{REFUSED}": _forget_refusal,
 }
 """What the operator understands. Each remedy returns whether it has changed something."""
 

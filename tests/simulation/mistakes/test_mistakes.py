@@ -25,6 +25,9 @@ SCRIPTS = {
         "plan 3 token; start; wait 0.3; mistake n1 other-token; start n1; wait 1"
     ),
     "a founder without data calls a mistaken one": "plan 2; start; wait 0.3; mistake n2 short-list; start n2; wait 3",
+    "a founder without a list has refused another": (
+        "plan 3 token; mistake n3 no-list; start n3; wait 3; start; mistake n2 short-list; start n2; wait 3; wipe n3"
+    ),
     "a follower gets an old WAL": "plan 3; start; wait 2; copy 0; wait 3; put-back n3 wal",
     "the newest copy starts last": "plan 3; start; wait 2; copy 3; roll-back; start n2; wait 5; start n1; wait 9",
     "a new token replaces the cluster host after host": "plan 3 token; start; wait 2; replace 4",
@@ -71,7 +74,7 @@ def test_a_seed_replays_exactly():
     assert run(steps, 1).digest == run(steps, 1).digest != run(steps, 2).digest
 
 
-@fixed_or_new([*range(3, 200), 362, 396, 514, 276342485281, 591435729047])
+@fixed_or_new([*range(3, 200), 362, 396, 514, 276342485281, 591435729047, 700000000053, 700000000111, 810000000035])
 def test_many_seeds(seeds):
     for seed in seeds():
         run(draw(seed), seed)
