@@ -117,13 +117,19 @@ def _has_lost_quorum(site: Site, failing: list[Host]) -> bool:
     """Whether nobody serves, and the voters of some store have no majority with intact data."""
     if failing != site.members or not any(host.has_lost_data for host in failing):
         return False
-    intact = {host.url for host in site.members if _is_intact(host)}
+    surplus = _surplus(site, failing)
+    intact = {host.url for host in site.members if _is_intact(host) and host not in surplus}
     quorums = [[host.url for host in site.members]]
     for host in site.main_cluster():
         if host.keyspace is not None:
             membership = host.keyspace.membership
             quorums.append([membership.members[id].peerURLs[0] for id in membership.configuration.voters])
     return any(len(intact.intersection(urls)) <= len(urls) // 2 for urls in quorums if urls)
+
+
+def _surplus(site: Site, failing: list[Host]) -> list[Host]:
+    """The hosts with the data of another cluster than the main one."""
+    return [host for host in failing if host.facts.cluster and host not in site.main_cluster()]
 
 
 def _is_intact(host: Host) -> bool:
@@ -149,12 +155,14 @@ def recover(site: Site) -> None:
     site.take("correct")
     site.take("restore" if site.is_restored_wrongly else "start")
     idle_rounds = 0
+    emptied = ""
     for _ in range(ROUNDS + IDLE_ROUNDS):
         failing = _await_service(site)
         if not failing or idle_rounds == IDLE_ROUNDS:
             break
-        surplus = " ".join(host.name for host in failing if host.facts.cluster and host not in site.main_cluster())
-        if surplus:
+        surplus = " ".join(host.name for host in _surplus(site, failing))
+        if surplus and surplus != emptied:  # if they have bootstrapped again, nobody with data is left to stop them
+            emptied = surplus
             site.take(f"wipe {surplus}")
             site.take(f"start {surplus}")
         elif _has_lost_quorum(site, failing):

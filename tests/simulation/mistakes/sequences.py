@@ -77,8 +77,8 @@ def _incident(rng: random.Random, names: list[str]) -> str:
     if rng.random() < 0.25:
         between = _incident(rng, names) if rng.random() < 0.3 else "wait 1"
         part = rng.choice(("directory", "wal", "rest"))
-        # The last pause lets a member confirm that the leader has other entries (overwritten_entries.py).
-        roll_back = f"roll-back; start {name}; wait 2; start; wait 5"
+        # Only the first leader shows a member that it has other entries, within seconds (overwritten_entries.py).
+        roll_back = f"roll-back; start {name}; wait 2; heal; start; wait 5"
         back = rng.choice((f"put-back {name} {part}; start {name}", roll_back))
         return f"copy {rng.choice((0, 1, 2))}; {between}; wait 1; {back}"
     mistake = f"mistake {name} {rng.choice(MISTAKES)}"

@@ -248,7 +248,8 @@ class Site:
         if part != "wal":
             _copy(copy.path, host.directory)
         _copy(kept, wal)
-        host.facts = copy.facts._replace(is_old_copy=True)
+        has_log = part != "rest" or host.facts.cluster  # with an empty one, it is no witness of its cluster
+        host.facts = (copy.facts if has_log else Facts())._replace(is_old_copy=True)
         host.has_lost_data = True
         peers = [one for one in self.members if one.is_running and one.facts.cluster and one.reaches(host)]
         self.has_undetectable_copy |= not peers

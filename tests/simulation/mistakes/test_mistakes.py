@@ -74,7 +74,11 @@ def test_a_seed_replays_exactly():
     assert run(steps, 1).digest == run(steps, 1).digest != run(steps, 2).digest
 
 
-@fixed_or_new([*range(3, 200), 362, 396, 514, 276342485281, 591435729047, 700000000053, 700000000111, 810000000035])
+FOUND = (362, 396, 514, 276342485281, 591435729047, 700000000053, 700000000111, 700000000643)
+FOUND += (810000000035, 810000000332, 810000000688)
+
+
+@fixed_or_new([*range(3, 200), *FOUND])
 def test_many_seeds(seeds):
     for seed in seeds():
         run(draw(seed), seed)
