@@ -190,7 +190,7 @@ class Lookout:
             return f"{_CONTACTED}. {BEGIN_AGAIN}"
         forget = f"delete {self._config.data_dir}/{CONTACTS} and restart this member"
         if obstacle is Reason.OWN_CLUSTER:
-            return f"{_CONTACTED}. {BEGIN_AGAIN}. If it is gone for good, {forget}"
+            return f"{_CONTACTED}. {BEGIN_AGAIN}. If that cluster is gone for good, {forget}"
         if obstacle is Reason.UNKNOWN_CLUSTER:
             sighting = doubts(self._evidence)[0]
             members = ", ".join(sorted(sighting.urls.values())) or f"member {sighting.sender:x}"

@@ -93,7 +93,8 @@ class OverwrittenEntries:
                 f"the leader has another entry {self._index} than this member: the members run on copies of "
                 "their data from different times. This directory may have writes that the others lack, so keep it. To "
                 f"continue with the others' data, run `kvorumctl member remove {self._core.id:x}` and add a new one. "
-                "If they have no quorum, restore a backup. To continue with this member's data instead, stop the "
-                f"others, remove {REFUSED} from its data directory, and start it with --force-new-cluster",
+                "If they have no quorum, restore a backup. To keep this member's data instead, stop the others and "
+                f"remove {REFUSED} from its data directory. Then start it with --force-new-cluster, unless the others "
+                "can return to their newest data",
                 by_peers=True,
             )

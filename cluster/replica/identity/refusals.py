@@ -54,7 +54,7 @@ def already_bootstrapped(own: int, evidence: str, *, has_served: bool) -> LogLos
 
 def without_place(config: NodeConfig, sighting: Sighting) -> str:
     """The text for a member whose own cluster has no member with its ID, and that cannot apply for a new one."""
-    forget = f"If it is gone for good, delete {config.data_dir}/{REFUSED} and restart this member"
+    forget = f"If that cluster is gone for good, delete {config.data_dir}/{REFUSED} and restart this member"
     remedy = f"{how_to_join(config, sighting)}. {BEGIN_AGAIN}. {forget}"
     former = _former_id(config, sighting)
     if not former:
