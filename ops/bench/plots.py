@@ -54,7 +54,7 @@ def plots(recorded: Sequence[Run]) -> dict[str, Plot]:
     return {
         "headlines.svg": Plot(
             "kvorum (release in brackets) and etcd, on two cores",
-            "logarithmic scale; three members and etcd's Go client, unless stated otherwise",
+            "logarithmic scale; by default three members and etcd's Go client",
             [with_release(label) for label in headlines],
             {"": [advantage(*page.HEADLINES[label]) for label in headlines]},
         ),
