@@ -239,21 +239,40 @@ def test_a_disk_full_of_long_keys_recovers_by_itself_when_half_of_them_are_delet
         assert [client.get(key)[0] is not None for key in stored] == [key.startswith(b"key/0/") for key in stored]
 
 
+def put_small_values(client: kvorum.Client) -> None:
+    with client.pipeline() as pipeline:
+        for number in range(70_000):
+            pipeline.put(f"key/{number}", os.urandom(940))
+    client.defragment()  # so no running compaction frees space later
+    client.put("key/0", "its table overlaps all others, so the next defragmentation rewrites 140 MB")
+
+
 @soak
 def test_small_values_can_be_deleted_from_a_disk_that_another_program_has_filled(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, nodes=1)
     with small_disk(cluster.data_dir(0), 1100) as disk, cluster, tied(cluster, 0, 60.0) as client:
-        with client.pipeline() as pipeline:
-            for number in range(70_000):
-                pipeline.put(f"key/{number}", os.urandom(940))
-        client.defragment()  # so no running compaction frees space later
-        client.put("key/0", "its table overlaps all others, so the next defragmentation rewrites 140 MB")
+        put_small_values(client)
         apply = cluster.pid(0, "apply")
         fill(disk, but=30 << 20)
+        client.defragment()
+        expect_recovery(cluster, client, "key/")
+        assert cluster.pid(0, "apply") == apply
+
+
+@soak
+def test_a_defragmentation_that_does_not_fit_without_the_reserve_fails_and_the_member_recovers(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, nodes=1)
+    with small_disk(cluster.data_dir(0), 1100) as disk, cluster, tied(cluster, 0, 60.0) as client:
+        put_small_values(client)
+        apply = cluster.pid(0, "apply")
+        taken = disk / "taken"
+        os.link(disk / "reserve", taken)  # deleting the reserve now frees nothing
+        fill(disk, but=50 << 20)  # enough for the flush with which it begins
         with pytest.raises(errors.KvorumError, match=r"cannot defragment.*No space left"):
             client.defragment()
         eventually(lambda: cluster.pid(0, "apply") != apply, what="a reopened store")
         retry(lambda: client.get("key/0"))
+        taken.unlink()
         expect_recovery(cluster, client, "key/")
 
 
