@@ -160,7 +160,7 @@ def test_an_import_names_the_space_with_which_writes_work(tmp_path):
             api.call("kv/put", key=b64(str(number)), value=incompressible)
     with small_disk(tmp_path / "disk", 400) as disk:
         subprocess.run(["cp", "-a", "--sparse=always", tmp_path / "data", disk], check=True)
-        ballast = fill(disk, but=180 << 20)
+        ballast = fill(disk, but=(180 << 20) + (512 << 10))  # a refusal after the build counts a few records as used
         with pytest.raises(Shortage, match="has 180 MiB free") as caught:
             start(data_dir=disk / "data")
         assert os.listdir(disk / "data") == ["member"]
