@@ -46,7 +46,8 @@ class Discard(Enum):
     NOTHING = auto()
     EVERYTHING = auto()
     IF_ADDED_AGAIN = auto()
-    """Ask the running cluster, and replace the member if `member add` has since given its peer URL another identity."""
+    """Ask the running cluster, and replace the member if `member add` has since given its peer URL another identity, or
+    `member update` has given its ID other peer URLs."""
 
 
 class Decision(NamedTuple):

@@ -35,7 +35,7 @@ def settle(config: NodeConfig) -> None:
         if seen.identity is None or discard is Discard.NOTHING:
             return
         successor = None
-        if discard is Discard.IF_ADDED_AGAIN:  # replace it only if the running cluster has another ID for this node
+        if discard is Discard.IF_ADDED_AGAIN:  # replace it only if the running cluster has changed its ID or URL
             successor = _assigned(config)
             if successor is None or _is_same_member(successor, seen.identity):
                 return
@@ -47,7 +47,11 @@ def settle(config: NodeConfig) -> None:
 
 
 def _is_same_member(config: NodeConfig, identity: Identity) -> bool:
-    return config.member_id == identity.member_id and config.history_id == identity.history_id
+    """Whether the running cluster has this node under the recorded ID and peer URLs. The URLs count because an empty
+    member with --auto-join applies with the recorded ones, and `member update` may have changed the cluster's."""
+    recorded = {(member.id, member.addresses) for member in identity.members or ()}
+    has_same_ids = config.member_id == identity.member_id and config.history_id == identity.history_id
+    return has_same_ids and (config.member_id, ownership.own_entry(config).addresses) in recorded
 
 
 def _keep_contact(seen: Observation, identity: Identity) -> None:

@@ -107,6 +107,26 @@ def test_it_takes_the_identity_that_its_cluster_has_for_the_same_member_id(tmp_p
     assert not Path(first.data_dir, "refused.json").exists()
 
 
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_an_added_member_takes_the_peer_url_that_its_cluster_has_for_it(tmp_path, monkeypatch, is_moved):
+    def started(members):
+        monkeypatch.setattr(join, "join", lambda config: config._replace(members=members, joined=True))
+        node = start(config)
+        wal, _ = _open_log(node, PeerLogs(config.data_dir), is_provisional=True)
+        wal.close()
+        return node.members, wal.log_id
+
+    config = settings(tmp_path, **{"initial-cluster-state": "existing"})
+    first, log_id = started(config.members)
+    PeerLogs(config.data_dir).record(2, 22)
+    OwnLog(config.data_dir, log_id, is_new=True).record_refusal("its cluster runs")
+    changed = config.member_id if is_moved else config.peers[0].id
+    updated = tuple(one._replace(address="tcp://127.0.0.1:9") if one.id == changed else one for one in first)
+    assert started(updated) == (updated if is_moved else first, log_id)
+    assert PeerLogs(config.data_dir).as_dict() == {2: 22}
+    assert Path(config.data_dir, "refused.json").exists() != is_moved
+
+
 @pytest.mark.parametrize("joined", [False, True])
 @pytest.mark.parametrize("token", ["etcd-cluster", "corrected"])
 def test_a_cluster_that_has_refused_its_join_leaves_only_a_doubt(tmp_path, joined, token):

@@ -53,6 +53,12 @@ def test_a_lone_founder_with_auto_join_restarts_between_its_removal_and_its_addi
 
 
 @pytest.mark.integration
+def test_an_added_member_with_auto_join_is_moved_while_it_is_empty():
+    world = run("plan 3 auto-join; start; wait 4; add n4; start; wait 2; wipe n4; wait 2; start; update n4")
+    assert not [event for event in world.seen if event.startswith("remedy")]
+
+
+@pytest.mark.integration
 def test_a_member_whose_entries_were_overwritten_stays_stopped():
     world = run(
         "plan 1 auto-join; start; wait 2; add n2; start n2; wait 2; add n3; start n3; wait 2;"
@@ -75,7 +81,7 @@ def test_a_seed_replays_exactly():
 
 
 FOUND = (362, 396, 514, 276342485281, 591435729047, 700000000053, 700000000111, 700000000643)
-FOUND += (810000000035, 810000000332, 810000000688)
+FOUND += (810000000035, 810000000332, 810000000688, 930000000129)
 
 
 @fixed_or_new([*range(3, 200), *FOUND])
