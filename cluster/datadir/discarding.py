@@ -86,5 +86,8 @@ def _assigned(config: NodeConfig) -> NodeConfig | None:
     try:
         return join(config)
     except (CannotJoin, NoResponse) as error:
-        log.warn(f"this member has never participated, and cannot check whether it was added again: {error}")
+        log.warn(
+            "this member has never participated, and cannot check whether it was added again or moved. If it was, "
+            f"restart it once this is corrected: {error}"
+        )
         return None

@@ -94,7 +94,7 @@ class OverwrittenEntries:
                 "their data from different times. This directory may have writes that the others lack, so keep it. To "
                 f"continue with the others' data, run `kvorumctl member remove {self._core.id:x}` and add a new one. "
                 "If they have no quorum, restore a backup. To keep this member's data instead, stop the others and "
-                f"remove {REFUSED} from its data directory. Then start it with --force-new-cluster, unless the others "
-                "can return to their newest data",
+                f"remove {REFUSED} from its data directory. If you can give the others their newest data back, do so "
+                "and start all members. Otherwise start this one with --force-new-cluster",
                 by_peers=True,
             )
