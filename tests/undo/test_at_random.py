@@ -171,6 +171,9 @@ class Trial:
     def changed_by_others(self, key: bytes, base: int) -> bool:
         return bool(set(self.changes_of(key, base)) - set(self.world.own))
 
+    def ended_before(self, lease: int, revision: int) -> bool:
+        return any(end.lease_ended == lease and end.revision < revision for end in self.world.lease_ends)
+
     def check_writes(self, plan: BasePlan, shown: dict[bytes, Any]) -> None:
         states, base = self.world.states, plan.base_revision
         final = {change.key: change for change in plan.changes()}
@@ -181,7 +184,9 @@ class Trial:
                 assert change is not None
                 assert shown[key].action in WRITES
                 assert states[at - 1].get(key) == states[base].get(key), "another's write was overwritten"
-                lease = 0 if change.lease_ended and self.detach else shown[key].lease
+                is_detached = self.detach and self.ended_before(shown[key].lease, at)
+                assert not is_detached or change.lease_ended or change.action == "delete"
+                lease = 0 if is_detached else shown[key].lease
                 planned = None if shown[key].action == "delete" else (shown[key].value, lease)
                 assert contents(states[at]).get(key) == planned
                 was_leased = key in states[at - 1] and states[at - 1][key].lease != 0
@@ -196,7 +201,8 @@ class Trial:
                 assert change.done
                 assert own or (change.action == "delete" and self.changed_by_others(key, base))
             elif not self.compacts:
-                assert not own
+                # A resumed run skips a key that it has written, if that write is no longer there.
+                assert not own or (change.done and self.changed_by_others(key, own[0]))
                 assert change.action != "conflict" or self.changed_by_others(key, base)
 
 
