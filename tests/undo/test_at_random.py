@@ -185,7 +185,9 @@ class Trial:
                 assert shown[key].action in WRITES
                 assert states[at - 1].get(key) == states[base].get(key), "another's write was overwritten"
                 is_detached = self.detach and self.ended_before(shown[key].lease, at)
-                assert not is_detached or change.lease_ended or change.action == "delete"
+                assert change.lease_ended or not is_detached
+                if at == own[-1] and change.action in ("create", "update"):
+                    assert change.lease_ended == is_detached
                 lease = 0 if is_detached else shown[key].lease
                 planned = None if shown[key].action == "delete" else (shown[key].value, lease)
                 assert contents(states[at]).get(key) == planned
@@ -201,8 +203,12 @@ class Trial:
                 assert change.done
                 assert own or (change.action == "delete" and self.changed_by_others(key, base))
             elif not self.compacts:
-                # A resumed run skips a key that it has written, if that write is no longer there.
-                assert not own or (change.done and self.changed_by_others(key, own[0]))
+                if own:  # a resumed run skips a key that it has written, if that write is no longer there
+                    assert plan.resumed
+                    assert change.done
+                    assert self.changed_by_others(key, own[0])
+                    lease_is_gone = change.action == "lease-ended" and change.lease not in self.world.leases
+                    assert change.action == "conflict" or lease_is_gone
                 assert change.action != "conflict" or self.changed_by_others(key, base)
 
 
