@@ -1,7 +1,7 @@
 """A cluster of etcd 3.7, and its counterpart of each state.
 
 A member that cannot apply entries must look like an etcd that has stopped. So that is the counterpart of a slow
-catch-up, except for JSON_COUNTERPARTS. etcd does not repair its store: an operator replaces the member.
+catch-up, except for OPEN_PORT_COUNTERPARTS. etcd does not repair its store: an operator replaces the member.
 It has no apply process either, so the whole member is killed.
 """
 
@@ -93,6 +93,6 @@ COUNTERPARTS = {
     states.cut_off: states.cut_off,
     states.crashing: killed,
 }
-JSON_COUNTERPARTS = {states.catching_up_by_log: catching_up, states.catching_up_by_snapshot: catching_up}
-"""A member that catches up keeps its port open for liveness probes. So neither a JSON client nor its TCP balancer can
+OPEN_PORT_COUNTERPARTS = {states.catching_up_by_log: catching_up, states.catching_up_by_snapshot: catching_up}
+"""A member that catches up keeps its port open for liveness probes. So neither a JSON client nor a TCP balancer can
 avoid it, and the measure for these is an etcd that catches up."""

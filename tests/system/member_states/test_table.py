@@ -14,7 +14,7 @@ from tests.system.harness.cluster import ROOT
 from tests.system.harness.disk import Disks
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 from tests.system.member_states import grades, libraries, routes, states, table
-from tests.system.member_states.etcd_states import COUNTERPARTS, JSON_COUNTERPARTS, EtcdCluster
+from tests.system.member_states.etcd_states import COUNTERPARTS, OPEN_PORT_COUNTERPARTS, EtcdCluster
 from tests.system.member_states.trial import Trial
 
 TABLES = ROOT / "build" / "member-states"
@@ -40,6 +40,20 @@ def measure(kind, directory, state):
     return found
 
 
+def cells_that_reach_an_open_port(stopped, running):
+    """The rows of the table `stopped` whose clients cannot avoid an open port, with the grades of `running` instead.
+
+    Those are JSON clients with a choice of members, and the first calls of a new grpcio client behind HAProxy. That
+    library fails its calls for a second after a closed connection. Whether HAProxy gives it member 0 depends on how
+    long that member was down, so the measure is the client that has only this member.
+    """
+    rows = {row: running[row] for row in stopped if row.library == "JSON" and row.route != routes.ONLY}
+    balanced = table.Row("grpcio", routes.HAPROXY, table.DURING)
+    at_member = running[balanced._replace(route=routes.ONLY)]
+    rows[balanced] = stopped[balanced] | {calls: at_member[calls] for calls in ("gets", "puts")}
+    return rows
+
+
 @pytest.fixture(scope="module")
 def measure_etcd(tmp_path_factory):
     """Several states have the same counterpart."""
@@ -55,10 +69,9 @@ def test_no_cell_is_worse_than_etcds(measure_etcd, tmp_path, state):
         hanging = [row for row in etcds if row.route == routes.ALL and etcds[row]["gets"].word == grades.HANG]
         assert not hanging, "the machine is so busy that etcd's grades are no measure"
     counterpart = COUNTERPARTS[state].__name__
-    if for_json := JSON_COUNTERPARTS.get(state):
-        rows = [row for row in etcds if row.library == "JSON" and row.route != routes.ONLY]
-        etcds = etcds | {row: measure_etcd(for_json)[row] for row in rows}
-        counterpart += f"; {for_json.__name__} for JSON with a choice of members"
+    if with_open_port := OPEN_PORT_COUNTERPARTS.get(state):
+        etcds = etcds | cells_that_reach_an_open_port(etcds, measure_etcd(with_open_port))
+        counterpart += f"; {with_open_port.__name__} for clients that cannot avoid an open port"
     worse = table.worse(ours, etcds, is_choice_random=state is states.cut_off)
     title = f"A follower is {state.__name__} (etcd: {counterpart})".replace("_", " ")
     TABLES.mkdir(parents=True, exist_ok=True)
