@@ -26,7 +26,7 @@ help:
 	@echo "make compile compile the nodes for full speed, and restart that cluster if it is running"
 	@echo "make down    stop it (its data stays in .kvorum/)"
 	@echo "make dashboards       Prometheus and the dashboards over it; make dashboards-down stops them"
-	@echo "make test    lint, types, unit tests and a real cluster (5 minutes, no root); make check is the same"
+	@echo "make test    lint, types, unit tests and a real cluster (3 to 6 minutes, no root); make check is the same"
 	@echo "make integration      system tests, Node and Java, the compiled build and sanitizers (15 minutes, as root)"
 	@echo "make coverage         the branch coverage of both, into build/coverage/; for all three, TESTS=... selects files"
 	@echo "make soak    the long tests, in the parts that have yet to pass; PART=... selects, AGAIN=yes repeats"
