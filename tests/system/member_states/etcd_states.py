@@ -94,5 +94,5 @@ COUNTERPARTS = {
     states.crashing: killed,
 }
 OPEN_PORT_COUNTERPARTS = {states.catching_up_by_log: catching_up, states.catching_up_by_snapshot: catching_up}
-"""A member that catches up keeps its port open for liveness probes. So neither a JSON client nor a TCP balancer can
+"""A member that catches up keeps its port open for liveness probes. So neither a JSON client nor its TCP balancer can
 avoid it, and the measure for these is an etcd that catches up."""

@@ -40,16 +40,16 @@ def measure(kind, directory, state):
     return found
 
 
-def cells_that_reach_an_open_port(stopped, running):
-    """The rows of the table `stopped` whose clients cannot avoid an open port, with the grades of `running` instead.
+def rows_that_reach_an_open_port(stopped, running):
+    """The measure for clients that cannot avoid an open port, from the tables of a stopped and a running etcd.
 
-    Those are JSON clients with a choice of members, and the first calls of a new grpcio client behind HAProxy. That
-    library fails its calls for a second after a closed connection. Whether HAProxy gives it member 0 depends on how
-    long that member was down, so the measure is the client that has only this member.
+    JSON clients with a choice of members may fare as with the running one. A new grpcio client behind HAProxy may get
+    member 0, depending on how long that was down, and then fails its calls until it has reconnected. So its calls may
+    fail as at a stopped etcd, but they must not hang, and its watch and lease must work.
     """
     rows = {row: running[row] for row in stopped if row.library == "JSON" and row.route != routes.ONLY}
     balanced = table.Row("grpcio", routes.HAPROXY, table.DURING)
-    at_member = running[balanced._replace(route=routes.ONLY)]
+    at_member = stopped[balanced._replace(route=routes.ONLY)]
     rows[balanced] = stopped[balanced] | {calls: at_member[calls] for calls in ("gets", "puts")}
     return rows
 
@@ -70,8 +70,8 @@ def test_no_cell_is_worse_than_etcds(measure_etcd, tmp_path, state):
         assert not hanging, "the machine is so busy that etcd's grades are no measure"
     counterpart = COUNTERPARTS[state].__name__
     if with_open_port := OPEN_PORT_COUNTERPARTS.get(state):
-        etcds = etcds | cells_that_reach_an_open_port(etcds, measure_etcd(with_open_port))
-        counterpart += f"; {with_open_port.__name__} for clients that cannot avoid an open port"
+        etcds = etcds | rows_that_reach_an_open_port(etcds, measure_etcd(with_open_port))
+        counterpart += f"; {with_open_port.__name__} for JSON with a choice of members"
     worse = table.worse(ours, etcds, is_choice_random=state is states.cut_off)
     title = f"A follower is {state.__name__} (etcd: {counterpart})".replace("_", " ")
     TABLES.mkdir(parents=True, exist_ok=True)
