@@ -11,8 +11,10 @@ from tests.storage.blob_support import BlobStore, scale_down
 
 @pytest.fixture
 def store(tmp_path, monkeypatch):
+    """Has no automatic compactions. One could remove the garbage, or change the sizes while an estimate reads them."""
     scale_down(monkeypatch)
     with closing(BlobStore(tmp_path / "store", formats.STORE_COMPRESSED)) as store:
+        store.engine._compactions._suspend(True)
         yield store
 
 
