@@ -47,9 +47,6 @@ os.environ.update(
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts background commands (&) with SIGINT ignored. The tests' processes would inherit this.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
-    # The same holds for SIGHUP under nohup. A handler still protects this process, and is not inherited.
-    signal.signal(signal.SIGHUP, lambda number, frame: None)
 
 
 @pytest.hookimpl(optionalhook=True)

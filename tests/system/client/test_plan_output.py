@@ -33,6 +33,16 @@ def state_home(tmp_path, monkeypatch):
     return tmp_path / "state" / "kvorum"
 
 
+@pytest.fixture(autouse=True)
+def children_receive_sighup():
+    """Under nohup, children would inherit that SIGHUP is ignored. They do not inherit a handler."""
+    previous = signal.getsignal(signal.SIGHUP)
+    if previous is signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda number, frame: None)
+    yield
+    signal.signal(signal.SIGHUP, previous)
+
+
 @pytest.fixture(scope="module")
 def endpoint(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("plans"), nodes=1, settings={"bcrypt-cost": "4"}, shared=True) as cluster:
