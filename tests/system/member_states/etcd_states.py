@@ -1,7 +1,7 @@
 """A cluster of etcd 3.7, and its counterpart of each state.
 
 A member that cannot apply entries must look like an etcd that has stopped. So that is the counterpart of a slow
-catch-up, except for OPEN_PORT_COUNTERPARTS. etcd does not repair its store: an operator replaces the member.
+catch-up, except for OPEN_PORT_STATES. etcd does not repair its store: an operator replaces the member.
 It has no apply process either, so the whole member is killed.
 """
 
@@ -15,7 +15,7 @@ from tests import etcd_build
 from tests.system.harness.cluster import Cluster, alive, eventually
 from tests.system.harness.disk import fill
 from tests.system.harness.network import PartitionedCluster
-from tests.system.member_states import routes, states
+from tests.system.member_states import states
 from tests.timing import slowness
 
 ONLY_KVORUM = ("node", "--listen-native-url", "--listen-watch-url", "--listen-broadcast-url", "--insecure")
@@ -47,18 +47,6 @@ def stopped(cluster, node, hold):
     cluster.stop(node)
     hold()
     cluster.start(node, wait=False)
-
-
-def catching_up(cluster, node, hold):
-    """A slow link from the leader keeps the member behind, because disk.c has no effect on a Go program."""
-    cluster.stop(node)
-    leader = cluster.leader()
-    for _ in range(100):
-        cluster.request(leader, wire.Method.PUT, pb.PutRequest(key=b"missed", value=bytes(100_000)))
-    rule = f"ip saddr {cluster.host(leader)} meta length > 1000 limit rate over 100 kbytes/second drop"
-    with routes.filtering(cluster, node, rule):
-        cluster.start(node, wait=False)
-        hold()
 
 
 def killed(cluster, node, hold):
@@ -93,6 +81,6 @@ COUNTERPARTS = {
     states.cut_off: states.cut_off,
     states.crashing: killed,
 }
-OPEN_PORT_COUNTERPARTS = {states.catching_up_by_log: catching_up, states.catching_up_by_snapshot: catching_up}
-"""A member that catches up keeps its port open for liveness probes. So neither a JSON client nor its TCP balancer can
-avoid it, and the measure for these is an etcd that catches up."""
+OPEN_PORT_STATES = (states.catching_up_by_log, states.catching_up_by_snapshot)
+"""A member that catches up keeps its port open for liveness probes. So neither a JSON client nor a TCP balancer can
+avoid it."""

@@ -14,7 +14,7 @@ from tests.system.harness.cluster import ROOT
 from tests.system.harness.disk import Disks
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 from tests.system.member_states import grades, libraries, routes, states, table
-from tests.system.member_states.etcd_states import COUNTERPARTS, OPEN_PORT_COUNTERPARTS, EtcdCluster
+from tests.system.member_states.etcd_states import COUNTERPARTS, OPEN_PORT_STATES, EtcdCluster
 from tests.system.member_states.trial import Trial
 
 TABLES = ROOT / "build" / "member-states"
@@ -40,17 +40,19 @@ def measure(kind, directory, state):
     return found
 
 
-def rows_that_reach_an_open_port(stopped, running):
-    """The measure for clients that cannot avoid an open port, from the tables of a stopped and a running etcd.
+def rows_that_reach_an_open_port(stopped):
+    """The measure for clients that cannot avoid an open port, from the table of a stopped etcd.
 
-    JSON clients with a choice of members may fare as with the running one. A new grpcio client behind HAProxy may get
-    member 0, depending on how long that was down, and then fails its calls until it has reconnected. So its calls may
-    fail as at a stopped etcd, but they must not hang, and its watch and lease must work.
+    JSON clients with a choice of members may fare like those that have only this member. A new grpcio client behind
+    HAProxy may get member 0, depending on how long that was down, and then fails its calls until it has reconnected.
+    So its calls may fail in the same way, but its watch and lease must work. No call may hang.
     """
-    rows = {row: running[row] for row in stopped if row.library == "JSON" and row.route != routes.ONLY}
+    at_member = {row: stopped[row._replace(route=routes.ONLY)] for row in stopped}
+    rows = {row: at_member[row] for row in stopped if row.library == "JSON"}
     balanced = table.Row("grpcio", routes.HAPROXY, table.DURING)
-    at_member = stopped[balanced._replace(route=routes.ONLY)]
-    rows[balanced] = stopped[balanced] | {calls: at_member[calls] for calls in ("gets", "puts")}
+    rows[balanced] = stopped[balanced] | {calls: at_member[balanced][calls] for calls in ("gets", "puts")}
+    hanging = [row for row, cells in rows.items() if grades.HANG in (cells["gets"].word, cells["puts"].word)]
+    assert not hanging, "the machine is so busy that etcd's grades are no measure"
     return rows
 
 
@@ -69,9 +71,9 @@ def test_no_cell_is_worse_than_etcds(measure_etcd, tmp_path, state):
         hanging = [row for row in etcds if row.route == routes.ALL and etcds[row]["gets"].word == grades.HANG]
         assert not hanging, "the machine is so busy that etcd's grades are no measure"
     counterpart = COUNTERPARTS[state].__name__
-    if with_open_port := OPEN_PORT_COUNTERPARTS.get(state):
-        etcds = etcds | rows_that_reach_an_open_port(etcds, measure_etcd(with_open_port))
-        counterpart += f"; {with_open_port.__name__} for JSON with a choice of members"
+    if state in OPEN_PORT_STATES:
+        etcds = etcds | rows_that_reach_an_open_port(etcds)
+        counterpart += ", and the only member for clients that cannot avoid an open port"
     worse = table.worse(ours, etcds, is_choice_random=state is states.cut_off)
     title = f"A follower is {state.__name__} (etcd: {counterpart})".replace("_", " ")
     TABLES.mkdir(parents=True, exist_ok=True)
