@@ -1,8 +1,8 @@
 """A cluster of etcd 3.7, and its counterpart of each state.
 
 A member that cannot apply entries must look like an etcd that has stopped. So that is the counterpart of a slow
-catch-up, except for OPEN_PORT_STATES. etcd does not repair its store: an operator replaces the member.
-It has no apply process either, so the whole member is killed.
+catch-up. etcd does not repair its store: an operator replaces the member. It has no apply process either, so the
+whole member is killed.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """While a follower is in trouble, no client of etcd fares worse on kvorum than on etcd 3.7, and no library loses
-a quiet watch.
+a quiet watch. `rows_that_reach_an_open_port` has the exceptions.
 
 The table of each state is written to build/member-states/.
 """
@@ -43,12 +43,16 @@ def measure(kind, directory, state):
 def rows_that_reach_an_open_port(stopped):
     """The measure for clients that cannot avoid an open port, from the table of a stopped etcd.
 
-    JSON clients with a choice of members may fare like those that have only this member. A new grpcio client behind
-    HAProxy may get member 0, depending on how long that was down, and then fails its calls until it has reconnected.
-    So its calls may fail in the same way, but its watch and lease must work. No call may hang.
+    JSON clients with a choice of members may fare like those that have only this member. Behind HAProxy they must keep
+    their lease, because a retry reaches another member. A new grpcio client behind HAProxy may get member 0, depending
+    on how long that was down, and then fails its calls until it has reconnected. So its calls may fail in the same
+    way, but its watch and lease must work. No call may hang.
     """
     at_member = {row: stopped[row._replace(route=routes.ONLY)] for row in stopped}
     rows = {row: at_member[row] for row in stopped if row.library == "JSON"}
+    for connects in (table.BEFORE, table.DURING):
+        row = table.Row("JSON", routes.HAPROXY, connects)
+        rows[row] = at_member[row] | {"lease": stopped[row]["lease"]}
     balanced = table.Row("grpcio", routes.HAPROXY, table.DURING)
     rows[balanced] = stopped[balanced] | {calls: at_member[balanced][calls] for calls in ("gets", "puts")}
     hanging = [row for row, cells in rows.items() if grades.HANG in (cells["gets"].word, cells["puts"].word)]
