@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from storage.sizes.disk import GARBAGE_SHARE
+from storage.sizes.disk import GARBAGE_SHARE, DiskSizes
 
 GARBAGE_BYTES = 256 << 20
 """The bytes of garbage that a small store may keep. Under ordinary overwrites, most blob files become all garbage and
@@ -19,8 +19,9 @@ are deleted before there is this much."""
 GARBAGE_BYTES_MIN = 16 << 20
 """The garbage that a store may keep on a disk that is nearly full."""
 SMALL_FILE_BYTES = 1 << 20
-"""The size below which a blob file is considered too small: the bytes that it lacks count as garbage. Many small files
-thus start a collection, which merges them. That bounds the number of files, since any flush can add one."""
+"""The size below which a blob file on a large disk is considered too small: the bytes that it lacks count as garbage.
+Many small files thus start a collection, which merges them. That bounds the number of files, since any flush can add
+one."""
 STEP_BYTES = 512 << 20
 """The most live data that one step of a collection moves before the old files are deleted."""
 
@@ -50,18 +51,23 @@ def allowance(live_bytes: int, free_bytes: int) -> int:
     return min(max(live_bytes, GARBAGE_BYTES), max(live_bytes // 8, free_bytes // GARBAGE_SHARE, GARBAGE_BYTES_MIN))
 
 
-def waste(files: int, size: int, garbage: int) -> int:
+def waste(files: int, size: int, garbage: int, disk: DiskSizes) -> int:
     """The wasted bytes of `files` blob files of total `size`: their `garbage`, plus the bytes by which that size falls
-    short of SMALL_FILE_BYTES per file."""
-    return garbage + max(0, files * SMALL_FILE_BYTES - size)
+    short of SMALL_FILE_BYTES per file.
+
+    That threshold shrinks with a small disk, as the memtables do. Otherwise ordinary flushes would count as waste, and
+    start collections while the disk fills.
+    """
+    small_file_bytes = SMALL_FILE_BYTES * disk.memtable_bytes_max // DiskSizes().memtable_bytes_max
+    return garbage + max(0, files * small_file_bytes - size)
 
 
-def last_to_collect(files: Sequence[BlobFile], tolerated: int) -> int:
+def last_to_collect(files: Sequence[BlobFile], tolerated: int, disk: DiskSizes) -> int:
     """The number of the newest file that must be rewritten, with all older ones, so that at most `tolerated` bytes of
     waste remain. 0 if no file must."""
     left = 0
     for file in reversed(files):
-        left += waste(1, file.size, file.garbage)
+        left += waste(1, file.size, file.garbage, disk)
         if left > tolerated:
             return file.number
     return 0

@@ -282,7 +282,7 @@ class Compactions:
         # counted yet.
         self._overhead = min(self._overhead, max(0, uncompressed - data_bytes))
         uncounted = (uncompressed - data_bytes - self._overhead) * on_disk
-        waste = blob_garbage.waste(self._property("num-blob-files"), blobs.total, blobs.total - blobs.live)
+        waste = blob_garbage.waste(self._property("num-blob-files"), blobs.total, blobs.total - blobs.live, self._disk)
         allowance = blob_garbage.allowance(
             min(blobs.live, int(data_bytes * on_disk)) + self.table_bytes(), filesystem.free_bytes(self._db.path())
         )
@@ -333,7 +333,7 @@ class Compactions:
         self._collect_upto(self._last_to_collect(tolerated))
 
     def _last_to_collect(self, tolerated: int) -> int:
-        return blob_garbage.last_to_collect(self.listing().files, tolerated)
+        return blob_garbage.last_to_collect(self.listing().files, tolerated, self._disk)
 
     def _collect_upto(self, last: int) -> None:
         """Rewrite the blob files up to number `last`, a few at a time, by compacting the tables that refer to them.

@@ -16,6 +16,7 @@ from storage import formats
 from storage.engine import blob_garbage, rocks_compactions
 from storage.engine.blob_garbage import BlobFile
 from storage.engine.rocks_errors import StoreDamaged
+from storage.sizes.disk import DiskSizes
 from tests.storage.blob_support import ALLOWANCE, VALUE_BYTES, BlobStore, scale_down, values_in
 from tests.system.harness.cluster import eventually
 from tests.system.harness.disk import fill, small_disk
@@ -38,16 +39,18 @@ def half_dead(store: BlobStore, files: int = 10, size: int = VALUE_BYTES, every:
     store.compact()
 
 
-def test_the_choice_of_files_agrees_with_a_model() -> None:
+@pytest.mark.parametrize(("disk_mib", "small_file"), [(0, MIB), (5000, MIB), (256, MIB // 4)])
+def test_the_choice_of_files_agrees_with_a_model(disk_mib: int, small_file: int) -> None:
     dice = random.Random(1)
+    disk = DiskSizes(disk_mib * MIB)
     for _ in range(300):
-        sizes = [dice.choice([2000, MIB, 16 * MIB]) for _ in range(dice.randint(1, 60))]
+        sizes = [dice.choice([2000, MIB // 2, MIB, 16 * MIB]) for _ in range(dice.randint(1, 60))]
         files = [BlobFile(3 * at + 1, 1, size, dice.choice([0, dice.randrange(size)])) for at, size in enumerate(sizes)]
-        wastes = [file.garbage + max(0, MIB - file.size) for file in files]
-        assert blob_garbage.waste(len(files), sum(sizes), sum(file.garbage for file in files)) <= sum(wastes)
+        wastes = [file.garbage + max(0, small_file - file.size) for file in files]
+        assert blob_garbage.waste(len(files), sum(sizes), sum(file.garbage for file in files), disk) <= sum(wastes)
         tolerated, spare = dice.randint(0, 2 * sum(wastes)), dice.randint(-MIB, 200 * MIB)
         count = next(count for count in range(len(files) + 1) if sum(wastes[count:]) <= tolerated)
-        last = blob_garbage.last_to_collect(files, tolerated)
+        last = blob_garbage.last_to_collect(files, tolerated, disk)
         assert last == (files[count - 1].number if count else 0)
         if count:
             fit = [n for n in range(1, count + 1) if sum(f.size - f.garbage for f in files[:n]) <= spare // 2]

@@ -172,7 +172,7 @@ def check(case, directory):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [*range(24), 57007517654])
+@pytest.mark.parametrize("seed", [*range(24), 57007517654, 312184196985])
 def test_the_remedy_frees_space_and_writes_work_again(tmp_path, seed):
     check(random_case(seed), tmp_path)
 
