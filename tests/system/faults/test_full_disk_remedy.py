@@ -165,14 +165,15 @@ def check(case, directory):
             forget_deleted_names(cluster, client)
         eventually(lambda: file_bytes(cluster) <= before, what=f"files of at most {before:.0f} bytes")
         print(f"{file_bytes(cluster) >> 20} MiB in files, {free_bytes(disk) >> 20} MiB free")
-        if case.key_bytes > case.value_bytes and not writer.write():
-            forget_deleted_names(cluster, client)
-        eventually(writer.write, what="an accepted write")
+        if not writer.write():
+            if case.key_bytes > case.value_bytes * case.random_share:  # the names are most of the compressed data
+                forget_deleted_names(cluster, client)
+            eventually(writer.write, what="an accepted write")
         assert cluster.pid(0, "apply") == process
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [*range(24), 57007517654, 312184196985])
+@pytest.mark.parametrize("seed", [*range(24), 57007517654, 312184196985, 26640568009])
 def test_the_remedy_frees_space_and_writes_work_again(tmp_path, seed):
     check(random_case(seed), tmp_path)
 
