@@ -207,6 +207,10 @@ class Engine(Protocol):
         """The approximate size on disk, including deleted or overwritten data that is not reclaimed yet."""
         ...
 
+    def memtable_bytes(self) -> int:
+        """The part of `size_bytes` that is only in memory, and that the next flush writes."""
+        ...
+
     def blob_bytes(self) -> BlobBytes:
         """The part of `size_bytes` that is in blob files, where RocksDB keeps large values: in total, and without dead
         values."""

@@ -453,6 +453,9 @@ class RocksEngine:
     def size_bytes(self) -> int:
         return self._compactions.table_bytes() + self.blob_bytes().total
 
+    def memtable_bytes(self) -> int:
+        return self._compactions.memtable_bytes()
+
     def saved_table_bytes(self) -> int:
         return self._compactions.saved_table_bytes()
 

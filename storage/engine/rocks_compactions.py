@@ -124,7 +124,10 @@ class Compactions:
 
     def table_bytes(self) -> int:
         """The size of the tables and memtables."""
-        return self._property("live-sst-files-size") + self._property("cur-size-all-mem-tables")
+        return self._property("live-sst-files-size") + self.memtable_bytes()
+
+    def memtable_bytes(self) -> int:
+        return self._property("cur-size-all-mem-tables")
 
     def saved_table_bytes(self) -> int:
         """The bytes that the compression of tables saves."""
@@ -301,7 +304,7 @@ class Compactions:
         for candidate in candidates:
             # The tables of level 0 span all keys, so all of them are merged with the whole next level.
             upper = sorted({0, *[table["level"] for table in tables]})[:2]
-            size = self._property("cur-size-all-mem-tables") + sum(
+            size = self.memtable_bytes() + sum(
                 table["size"]
                 for table in tables
                 if table["level"] in upper

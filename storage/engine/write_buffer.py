@@ -97,6 +97,9 @@ class WriteBuffer:
     def size_bytes(self) -> int:
         return self._engine.size_bytes() + self._pending.size
 
+    def memtable_bytes(self) -> int:
+        return self._engine.memtable_bytes() + self._pending.size
+
     def blob_bytes(self) -> BlobBytes:
         return self._engine.blob_bytes()
 

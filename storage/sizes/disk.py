@@ -13,7 +13,8 @@ segments only after one, and deleted data is freed only after one.
     SEGMENT_BYTES + reserve_bytes         the WAL only reuses its segments
     rewrite_bytes() + reserve_bytes       an alarm; writes are refused unless other members serve
     reserve_bytes                         a sweep gets the reserve file
-    flush_free_bytes                      no flush begins; clients leave before one is needed
+    flush_free_bytes                      no flush begins; clients leave before one is needed;
+                                          a deletion's clean-up gets the reserve file before it causes one
 
     free in the WAL's segments
     ------------------------------------
@@ -144,6 +145,6 @@ def rewrite_bytes(file_bytes: int, blob_bytes: int, uncompressed_blob_bytes: int
     tables = file_bytes - blob_bytes
     key_rows = min(tables, 2 * blobs)
     lease_rows = min(tables - key_rows, blobs * min(mean_key_bytes, LONG_KEY_BYTES) // LONG_KEY_BYTES)
-    level_zero = min(key_rows * 3 // 4 + 2 * lease_rows, 4 * DELETED_KEYS_MAX * mean_key_bytes)
+    level_zero = min(key_rows * 3 // 4 + 3 * lease_rows, 4 * DELETED_KEYS_MAX * mean_key_bytes)
     long_keys = (key_rows + lease_rows) * 5 // 4 + level_zero
     return min(max(file_bytes // 2, long_keys), REWRITE_BYTES_MAX)

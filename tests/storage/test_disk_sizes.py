@@ -44,6 +44,7 @@ def test_only_long_keys_keep_much_space_for_the_batch_of_a_deletion():
     assert rewrite_bytes(90 * MIB, 30 * MIB, mean_key_bytes=60) < usual + 2 * MIB
     assert rewrite_bytes(90 * MIB, 30 * MIB, mean_key_bytes=5000) == 120 * MIB
     assert rewrite_bytes(120 * MIB, 30 * MIB, mean_key_bytes=5000) > 200 * MIB, "on a lease"
+    assert rewrite_bytes(120 * MIB, 30 * MIB, mean_key_bytes=100_000) > 240 * MIB, "one request deletes them all"
 
 
 def test_only_a_disk_below_the_minimum_gets_a_warning():

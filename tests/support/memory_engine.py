@@ -136,6 +136,9 @@ class MemoryEngine:
     def size_bytes(self) -> int:
         return sum(len(key) + len(value) for key, value in self._map.items())
 
+    def memtable_bytes(self) -> int:
+        return 0
+
     def blob_bytes(self) -> BlobBytes:
         return BlobBytes(0, 0)
 

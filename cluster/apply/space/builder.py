@@ -54,12 +54,13 @@ def build_space(
     replies = calls.replies
     quota = Quota(session, replies, options.quota_bytes, options.disk, options.disk_free_bytes, options.rewriting_bytes)
     flushes = Flushes(keyspace, quota, options.flush_entries)
-    sweeper = Sweeper(keyspace, replies, health, clock, session.cost_clock, on_sweep_step)
+    defragmenter = Defragmenter(session, quota, flushes, replies, health, options.reserve)
+    sweeper = Sweeper(keyspace, replies, health, clock, session.cost_clock, defragmenter.protect_sweep, on_sweep_step)
     return Space(
         quota,
         flushes,
         AutoCompaction(keyspace, raft, *options.auto_compaction, clock),
-        Defragmenter(session, quota, flushes, replies, health, options.reserve),
+        defragmenter,
         sweeper,
         Reclaimer(session, quota, sweeper, health, options.reclaim_min_age),
     )

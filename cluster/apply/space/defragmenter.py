@@ -91,14 +91,24 @@ class Defragmenter:
         self._bytes_at_loan = engine.size_bytes()  # when the reserve file was lent, or this process started
         if reserve is not None and reserve.is_lent:  # by the previous process
             quota.lent_bytes = reserve.file_bytes
+        self._is_repeated = False  # whether the running defragmentation is in its second attempt
         self.needs_reopen = False
-        """Whether this process must restart: after a defragmentation has run out of space, none succeeds until then."""
+        """Whether this process must restart because a defragmentation has run out of space for good. No other one
+        succeeds until the store is reopened, which the engine cannot do while the store is in use."""
 
     def defragment(self, caller: Caller, payload: bytes) -> None:
         parsed(pb.DefragmentRequest, payload)
         if len(self._waiting) >= CALLERS_MAX:
             raise errors.TooManyRequests
         self._waiting.append(caller)
+
+    def protect_sweep(self) -> None:
+        """Give up the reserve file if the sweep's next step may cause a flush that fails without it.
+
+        A failed flush would end the process, which also deletes the file.
+        """
+        if self._reserve is not None and self._reserve.held and self._flushes.endangers_sweep():
+            self._reserve.release()
 
     def tick(self) -> None:
         """Finish the running defragmentation, begin one if it is wanted, and let the engine collect blob garbage.
@@ -194,6 +204,7 @@ class Defragmenter:
         if not callers:
             log.info("the disk is full, and the store holds deleted data: defragmenting it")
         self._running = callers
+        self._is_repeated = False
         self._peak_bytes = self._keyspace.size_bytes
         self._opened_bytes = 0
         self._began = self._clock()
@@ -208,11 +219,14 @@ class Defragmenter:
         except StoreDamaged:
             raise
         except OSError as error:
+            # Retry only for a caller or a new compaction; otherwise each restart would fail in the same way.
+            is_new = bool(callers) or self._keyspace.compacted > self._compacted
+            retries = error.errno == errno.ENOSPC and is_new
+            if retries and self._repeat():
+                return
             log.warn(f"cannot defragment: {error}")
             self._fail(callers, errors.Unavailable(f"kvorum: cannot defragment: {error}", errors.Code.INTERNAL))
-            # Restart only for a caller or a new compaction; otherwise the retry would fail in the same way.
-            is_new = bool(callers) or self._keyspace.compacted > self._compacted
-            if error.errno == errno.ENOSPC and is_new:
+            if retries:
                 self.needs_reopen = True
                 self._fail(self._waiting, errors.NoSpace())
                 self._waiting = []
@@ -223,6 +237,23 @@ class Defragmenter:
                 self._replies.send(caller, 0, b"")
         self._running = None
         self._metrics.defragmenting.set(0)
+
+    def _repeat(self) -> bool:
+        """Give a defragmentation that has run out of space a second attempt. Returns False if it gets none.
+
+        An automatic compaction may have taken the space, and has returned it when it failed too. Or another program
+        has taken space that the reserve file can replace.
+        """
+        if self._is_repeated or self._health.damage:
+            return False
+        if self._reserve is not None and self._fit_reserve(self._reserve, defragments=True, sweeps=False):
+            return True  # the next tick measures the new free space, and finds the same failure
+        if not self._flushes.possible:
+            return False
+        log.info("the defragmentation has run out of disk space: trying once more")
+        self._is_repeated = True
+        self._keyspace.engine.begin_defragment()
+        return True
 
     def _fail(self, callers: list[Caller], error: errors.KvorumError) -> None:
         for caller in callers:

@@ -30,6 +30,7 @@ class Flushes:
         self._keyspace = keyspace
         self._quota = quota
         self._entries_max = entries_max
+        self._memtable_bytes_max = min(SIZES.memtable, quota.disk.memtable_bytes_max)
         self._opened_at = keyspace.applied[0]
         self._flushed = self._opened_at  # the applied index of the last flush that has begun
         self._flushed_at = 0
@@ -56,7 +57,15 @@ class Flushes:
 
         The memtable's size is estimated as four times the bytes applied since the last flush, as for small writes.
         """
-        return 4 * self._bytes >= min(SIZES.memtable, self._quota.disk.memtable_bytes_max) and not self.possible
+        return 4 * self._bytes >= self._memtable_bytes_max and not self.possible
+
+    def endangers_sweep(self) -> bool:
+        """Whether the sweep's next step may fill the memtable, although the disk has no space for its flush.
+
+        This measures both now. The sweep's rows are not among the applied bytes, and fill a memtable within a tick.
+        """
+        is_half_full = 2 * self._keyspace.engine.memtable_bytes() >= self._memtable_bytes_max
+        return is_half_full and self._quota.free_bytes() < self._quota.disk.flush_free_bytes
 
     def applied(self, size: int) -> None:
         """Count `size` bytes of applied entries towards the next flush."""

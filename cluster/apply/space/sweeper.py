@@ -40,8 +40,8 @@ SHARE_MIN = 1 / 32
 class Sweeper:
     """Runs the steps of the sweep, with pauses between them.
 
-    `on_step` is called with the times at which a step began and ended. Steps are sized by `cost_clock`, so that waiting
-    for a CPU does not shrink them.
+    `before_step` is called before each step, and `on_step` afterwards, with the times at which it began and ended.
+    Steps are sized by `cost_clock`, so that waiting for a CPU does not shrink them.
     """
 
     def __init__(
@@ -51,6 +51,7 @@ class Sweeper:
         health: StoreHealth,
         clock: Callable[[], float],
         cost_clock: Callable[[], float],
+        before_step: Callable[[], None],
         on_step: Callable[[float, float], None],
     ) -> None:
         self._health = health
@@ -58,6 +59,7 @@ class Sweeper:
         self._keyspace = keyspace
         self._replies = replies
         self._clock = clock
+        self._before_step = before_step
         self._on_step = on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
         self.urgent = False
@@ -117,6 +119,7 @@ class Sweeper:
     def _step(self) -> None:
         """Run one step of the sweep, and derive the size of the next step and the pause before it from its duration."""
         hit("applyBeforeSweep")
+        self._before_step()
         if self.urgent:
             self._keyspace.sweep_limits.clear()
         # This step's size, as a fraction of a whole one: what fits into STEP_SECONDS, or what the new changes need.

@@ -15,6 +15,7 @@ from kvorum.wire import Kind, Method
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.rocks_errors import StoreDamaged
 from storage.sizes.disk import REWRITE_BYTES_MAX, SEGMENT_BYTES, DiskSizes
+from storage.sizes.memory import SIZES
 from tests.apply.harness import ApplydHarness, proposals, put
 from tests.support.memory_engine import MemoryEngine
 
@@ -32,11 +33,14 @@ class Disk(MemoryEngine):
     def __init__(self, files: int, free: int) -> None:
         super().__init__()
         self.files, self.free, self.held = files, free, True
-        self.defragmentations = self.rewriting = self.blobs = 0
+        self.defragmentations = self.rewriting = self.blobs = self.memtable = 0
         self.failure: OSError | None = None
 
     def size_bytes(self) -> int:
         return self.files
+
+    def memtable_bytes(self) -> int:
+        return self.memtable
 
     def blob_bytes(self) -> BlobBytes:
         return BlobBytes(self.blobs, self.blobs)
@@ -199,8 +203,53 @@ def test_a_defragmentation_without_space_reopens_the_store_unless_it_is_the_firs
     if asked:
         harness.turn(ClientFrame(b"c", DEFRAGMENT))
     harness.tick(10)
-    assert (disk.defragmentations, harness.apply.space.defragmenter.needs_reopen) == (1, asked)
+    assert (disk.defragmentations, harness.apply.space.defragmenter.needs_reopen) == (2 if asked else 1, asked)
     assert [status for status, _ in harness.answers().values()] == ([Code.INTERNAL] if asked else [])
+
+
+@pytest.mark.parametrize(("free", "has_reserve"), [(900 * MIB, True), (200 * MIB, False), (0, False)])
+def test_a_defragmentation_that_runs_out_of_space_is_repeated_with_the_reserve(free, has_reserve) -> None:
+    disk = Disk(300 * MIB, 900 * MIB)
+    harness = member(disk, 150 * MIB)
+    for attempts in 2, 4:
+        disk.free = 900 * MIB
+        harness.tick(1)
+        disk.failure = OSError(errno.ENOSPC, "full")
+        harness.turn(ClientFrame(b"c", DEFRAGMENT))
+        harness.tick(1)
+        assert (disk.defragmentations, disk.held) == (attempts - 1, True)
+        disk.free = free
+        harness.tick(1 if has_reserve else 2)
+        assert (disk.defragmentations, disk.held, harness.answers()) == (attempts, has_reserve, {})
+        disk.failure = None
+        harness.tick(1)
+        assert harness.answers() == {1: (Code.OK, b"")}
+        assert not harness.apply.space.defragmenter.needs_reopen
+
+
+def test_a_defragmentation_is_not_repeated_without_space_for_its_flush() -> None:
+    disk = Disk(300 * MIB, 0)
+    harness = member(disk, 150 * MIB)
+    disk.failure = OSError(errno.ENOSPC, "full")
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    harness.tick(2)
+    disk.free = 0
+    harness.tick(1)
+    assert (disk.defragmentations, harness.apply.space.defragmenter.needs_reopen) == (1, True)
+    assert [status for status, _ in harness.answers().values()] == [Code.INTERNAL]
+
+
+@pytest.mark.parametrize(
+    ("filled", "free", "held"), [(0.5, 0, False), (0.4, 0, True), (1.0, DiskSizes().flush_free_bytes, True)]
+)
+def test_a_sweep_gets_the_reserve_before_the_next_tick_only_if_its_flush_needs_it(filled, free, held) -> None:
+    disk = Disk(300 * MIB, 900 * MIB)
+    harness = member(disk, 150 * MIB)
+    disk.free = free
+    disk.memtable = int(filled * min(SIZES.memtable, DiskSizes().memtable_bytes_max))
+    harness.apply.space.sweeper.sweeping = True
+    harness.turn()
+    assert disk.held == held
 
 
 def test_damage_that_a_defragmentation_finds_ends_the_process() -> None:

@@ -23,7 +23,7 @@ from tests.conftest import environment
 from tests.seeds import new_seeds, open_ended
 from tests.support.manual import commands
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.harness.disk import small_disk
+from tests.system.harness.disk import fill, small_disk
 from tests.timing import HANG_SECONDS
 
 KEYS_MAX, DATA_BYTES_MAX = 200_000, 200 << 20
@@ -173,7 +173,7 @@ def check(case, directory):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [*range(24), 57007517654, 312184196985, 26640568009])
+@pytest.mark.parametrize("seed", [*range(24), 57007517654, 312184196985, 26640568009, 197321550878])
 def test_the_remedy_frees_space_and_writes_work_again(tmp_path, seed):
     check(random_case(seed), tmp_path)
 
@@ -182,6 +182,33 @@ def test_the_remedy_frees_space_and_writes_work_again(tmp_path, seed):
 @pytest.mark.parametrize(("key_bytes", "taken_reserves"), [(3000, 1.0), (8000, 1.0), (20_000, 0.0), (20_000, 1.0)])
 def test_the_remedy_with_long_keys_on_a_lease(tmp_path, key_bytes, taken_reserves):
     check(Case(256, key_bytes, 0, 1.0, taken_reserves, is_defragmented=False, restarts=False, has_lease=True), tmp_path)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("transactions", [0, 30, 60, 80])
+def test_the_remedy_needs_no_restart_if_another_program_has_left_no_byte(tmp_path, transactions):
+    """The transactions decide how full the memtable is when the deletion's clean-up begins."""
+    case = Case(256, 40, 30, 1.0, 0.0, is_defragmented=False, restarts=False, has_lease=False)
+    cluster = Cluster(tmp_path, 1)
+    with (
+        small_disk(cluster.data_dir(0), case.mebibytes) as disk,
+        cluster,
+        kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client,
+    ):
+        eventually((disk / "reserve").exists)
+        writer = Writer(client, case)
+        while writer.keys < 60_000:
+            assert writer.write()
+        client.defragment()  # so that no flush or compaction runs when the disk fills
+        for _ in range(transactions):
+            assert writer.write()
+        ballast = fill(disk)
+        process = cluster.pid(0, "apply")
+        assert client.delete_prefix("a/").deleted == writer.keys // 2
+        follow_the_manual(cluster)
+        assert cluster.pid(0, "apply") == process
+        ballast.unlink()
+        eventually(writer.write, what="an accepted write")
 
 
 @open_ended
