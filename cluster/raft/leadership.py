@@ -136,14 +136,18 @@ class Leadership:
 
     @property
     def voters_keep_up(self) -> bool:
-        """Whether every other voter is sent new entries at once and acknowledges them in time: none is being probed,
-        needs a snapshot, has a full window or has a backlog. The leader makes offers only then."""
+        """Whether every other voter is sent new entries at once, and at least one acknowledges them in time. So none is
+        being probed, needs a snapshot or has a full window, and not all have a backlog. The leader makes offers only
+        then."""
+        is_any_prompt = False
         for peer, progress in self._peers:
             if peer not in self._voters:
                 continue
-            if progress.state is not ProgressState.REPLICATE or progress.inflight.full or progress.backlog_heartbeats:
+            if progress.state is not ProgressState.REPLICATE or progress.inflight.full:
                 return False
-        return True
+            if not progress.backlog_heartbeats:
+                is_any_prompt = True
+        return is_any_prompt
 
     def round_at_majority(self) -> int:
         """The newest round of reads that a majority has confirmed."""
@@ -332,16 +336,9 @@ class Leadership:
 
     def _check_backlog(self, progress: Progress) -> None:
         """Update the member's estimated round trip, and mark it as having a backlog if its acknowledgements are
-        overdue. The leader makes no offers while a voter has this mark. The mark lasts for an election timeout, because
-        offers that resumed sooner would bring the backlog back.
-
-        A voter that has been silent for an election timeout is down rather than slow. It has no backlog, and its round
-        trip cannot be measured.
-        """
-        if progress.silent_ticks >= self._config.election_ticks:
-            progress.backlog_heartbeats = 0
-            return
-        if progress.read_round:
+        overdue. The leader makes no offers while all other voters have this mark, as they do if its own link is full.
+        The mark lasts for an election timeout, because offers that resumed sooner would bring the backlog back."""
+        if progress.read_round and progress.silent_ticks < self._config.election_ticks:  # an outage is no distance
             # The heartbeats that still await a response measure the round trip, in heartbeat intervals.
             unanswered = len([round for round, _ in self._heartbeats if round > progress.read_round])
             distance = progress.distance_heartbeats or float(unanswered)

@@ -24,10 +24,11 @@ If one follower is gone with an open offer, and the other's disk stalls, nobody 
 and reads wait. Lease renewals do not: they preview the entries up to the bound (cluster/apply/leases/lookahead.py).
 
 **Recipients.** An offer saves the round trip to the nearest follower. It can cost a read the further distance to its
-recipient, so it goes only to members that are less than twice as far. There are no offers while a voter has a backlog:
-reads would wait for it if the other one vanished, and on a full link each offer takes the place of entries. Releases
-before 0.7.0 respond to a request for a report with a plain response, which ends all offers. After a new connection, a
-member gets none until it reports again.
+recipient, so it goes only to members that are less than twice as far. There are no offers while a voter is being
+probed or has a full window: reads would wait for it if the other one vanished. Nor are there any while both have a
+backlog: the leader's link may be full, and each offer would take the place of entries. Releases before 0.7.0 respond to
+a request for a report with a plain response, which ends all offers. After a new connection, a member gets none until it
+reports again.
 
 tests/raft/offers.pml is a model of these rules. Pure.
 """

@@ -68,7 +68,7 @@ def test_a_batch_that_the_leader_has_dropped_is_proposed_again(monkeypatch):
         assert [call.has_succeeded for call in three.load.calls] == [True]
 
 
-def fill_the_leaders_link(rate):
+def fill_the_leaders_link(rate, *, is_one_down=False):
     """Many small calls at a follower, some of which do not wait for their responses. Returns them."""
     with cluster(0) as three:
         three.start()
@@ -76,11 +76,14 @@ def fill_the_leaders_link(rate):
         for _, path in three.paths(three.preferred, Direction.OUT):
             path.wire = uplink
         follower = three.hosts[2]
+        three.hosts[1].is_paused = is_one_down
         for _ in range(20):
             three.load.start(follower, 100, times=25, interval=0.4)
         three.load.start(follower, 1, times=200, interval=0.05, waits=False)
         three.load.start(follower, None, times=400, interval=0.025, waits=False)
         three.site.wait(30)
+        if is_one_down:
+            return three.load.calls
         three.await_service(2)
         three.check_rest()
         return three.load.calls
@@ -98,6 +101,13 @@ def test_offers_leave_a_full_link_to_the_entries(rate, monkeypatch):
     calls = fill_the_leaders_link(rate)
     monkeypatch.setattr(Offers, "choose", lambda self, distances: None)
     check_overload(calls, fill_the_leaders_link(rate))
+
+
+@pytest.mark.soak
+def test_offers_leave_a_full_link_to_the_entries_while_a_voter_is_down(monkeypatch):
+    calls = fill_the_leaders_link(14_000, is_one_down=True)
+    monkeypatch.setattr(Offers, "choose", lambda self, distances: None)
+    check_overload(calls, fill_the_leaders_link(14_000, is_one_down=True))
 
 
 @pytest.mark.soak
@@ -128,7 +138,7 @@ def test_a_put_at_a_distant_follower_takes_one_round_trip(callers, delay_ms):
         assert three.traffic.messages[MessageType.OFFER]
 
 
-def test_a_put_takes_one_round_trip_while_the_other_follower_is_silent():
+def test_every_put_takes_one_round_trip_during_and_after_a_pause_of_the_other_follower():
     delay_ms = 25
     with cluster(0) as three:
         for host in three.hosts:
@@ -137,9 +147,11 @@ def test_a_put_takes_one_round_trip_while_the_other_follower_is_silent():
         silent, follower = (host for host in three.hosts if host is not three.preferred)
         silent.is_paused = True
         three.load.start(follower, 100, times=20, interval=0.2)
-        three.site.wait(6)
+        three.site.wait(2.5)
+        silent.is_paused = False
+        three.site.wait(3)
         assert all(call.has_succeeded for call in three.load.calls)
-        seconds = median(call.ended_at - call.sent_at for call in three.load.calls) / SECOND
+        seconds = max(call.ended_at - call.sent_at for call in three.load.calls) / SECOND
         assert seconds < 1.3 * 2 * delay_ms / 1000
 
 
