@@ -188,8 +188,12 @@ def main(argv: list[str]) -> int:
             if not config.force_new_cluster:
                 return 0
             with closing(open_store(Path(config.store_dir), found)) as engine:
-                OwnLog(config.data_dir, wal.log_id, is_new=not found.last_index)  # raises if the log was refused
-                return force(config, wal, found, engine)
+                # This raises if the log was refused, unless it is intact.
+                own_log = OwnLog(config.data_dir, wal.log_id, is_new=not found.last_index, is_forced=True)
+                code = force(config, wal, found, engine)
+                if not code:
+                    own_log.forget_refusal()
+                return code
     except revision_bump.TooLarge as too_large:
         log.error(f"--force-new-cluster-bump-revision: {too_large}")
         return Exit.USAGE

@@ -69,7 +69,7 @@ class Data:
     """A data directory that is not empty. If `cluster` and `member` are "", its content is not a member's.
 
     Attributes:
-      refused: the other members have refused this member.
+      refused: the other members have refused this member, and it may not continue alone either.
       position: the term and the index of the last log entry, if the member does not serve.
       formats: the versions of its stored formats, observed only if the package may be too old for them.
       lacks_wal: its wal-dir is missing or empty.

@@ -166,7 +166,7 @@ def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
     record it in the data directory, so that later starts are refused too."""
     if lost.by_peers:
         try:
-            own_log.record_refusal(str(lost))
+            own_log.record_refusal(str(lost), is_intact=lost.is_intact)
         except UnusableDataDir as failed:
             logger.error(str(failed))
     return process.fatal(Exit.USAGE if lost.blames_settings else Exit.DAMAGED, str(lost))

@@ -5,11 +5,14 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from cluster.datadir import revision_bump, whole_log
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.own_log import OwnLog
 from cluster.runtime.exits import Exit
 from storage.engine.rocks_errors import StoreDamaged
 from storage.log.wal import TEST_VARIABLE
@@ -37,6 +40,31 @@ def check_refused(member: Survivor, capfd, code: Exit, text: str) -> None:
 def test_a_damaged_record_of_the_log_is_refused(member: Survivor, tmp_path: Path, capfd) -> None:
     (tmp_path / "log.json").write_text("{")
     check_refused(member, capfd, Exit.DAMAGED, f"cannot read {tmp_path}/log.json")
+
+
+def own_log(member: Survivor) -> OwnLog:
+    """The records as an ordinary start opens them."""
+    with closing(member.open_log()[0]) as wal:
+        return OwnLog(member.config.data_dir, wal.log_id, is_new=False)
+
+
+def test_a_refused_log_cannot_continue_alone(member: Survivor, capfd) -> None:
+    own_log(member).record_refusal("a second history")
+    check_refused(member, capfd, Exit.DAMAGED, "a second history")
+
+
+@pytest.mark.parametrize("bump", [0, 1000])
+def test_the_refusal_of_an_intact_log_lasts_until_its_member_is_alone(member: Survivor, capfd, bump: int) -> None:
+    member.config = member.config._replace(force_new_cluster_bump_revision=bump)
+    own_log(member).record_refusal("another entry", is_intact=True)
+    member.running = {2}
+    check_refused(member, capfd, Exit.USAGE, "another member of this cluster is running")
+    member.running = set()
+    assert member.force(has_flag=False) == 0
+    with pytest.raises(UnusableDataDir, match="another entry"):
+        own_log(member)
+    assert member.force() == 0
+    assert not own_log(member).is_refused
 
 
 def test_a_bump_on_a_full_disk_can_be_repeated(member: Survivor, capfd) -> None:

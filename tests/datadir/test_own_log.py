@@ -28,6 +28,12 @@ def test_refusal_holds_for_that_log_and_any_new_one(tmp_path: Path, log_id: int,
     assert caught.value.code is Exit.DAMAGED
 
 
+def test_a_new_log_cannot_continue_alone_in_the_place_of_an_intact_one(tmp_path: Path) -> None:
+    OwnLog(str(tmp_path), 5, is_new=False).record_refusal("the reason", is_intact=True)
+    with pytest.raises(UnusableDataDir, match="the reason"):
+        OwnLog(str(tmp_path), 6, is_new=True, is_forced=True)
+
+
 def test_a_refusal_keeps_its_reason_beside_the_target(tmp_path: Path) -> None:
     target = TargetCluster(2**64 - 1, ("http://a:2380", "https://b:2380"))
     OwnLog(str(tmp_path), 5, is_new=True).record_refusal("the reason")

@@ -93,8 +93,9 @@ class OverwrittenEntries:
                 f"the leader has another entry {self._index} than this member: the members run on copies of "
                 "their data from different times. This directory may have writes that the others lack, so keep it. To "
                 f"continue with the others' data, run `kvorumctl member remove {self._core.id:x}` and add a new one. "
-                "If they have no quorum, restore a backup. To keep this member's data instead, stop the others and "
-                f"remove {REFUSED} from its data directory. If you can give the others their newest data back, do so "
+                "If they have no quorum, restore a backup. To keep this member's data instead, stop the others. If "
+                f"you can give them their newest data back, do so, remove {REFUSED} from this member's data directory, "
                 "and start all members. Otherwise start this one with --force-new-cluster",
                 by_peers=True,
+                is_intact=True,
             )

@@ -28,13 +28,17 @@ class LogLost(Exception):
 
     `by_peers`: only a peer could detect it, so the refusal must be recorded for later starts
     (cluster/datadir/own_log.py). `blames_settings`: the likely cause is a wrong --initial-cluster, because the other
-    members that it lists form a cluster without this member's ID.
+    members that it lists form a cluster without this member's ID. `is_intact`: the peers have lost entries, and this
+    member has not, so it may continue alone.
     """
 
-    def __init__(self, reason: str, by_peers: bool = False, *, blames_settings: bool = False) -> None:
+    def __init__(
+        self, reason: str, by_peers: bool = False, *, blames_settings: bool = False, is_intact: bool = False
+    ) -> None:
         super().__init__(reason)
         self.by_peers = by_peers
         self.blames_settings = blames_settings
+        self.is_intact = is_intact
 
 
 def already_bootstrapped(own: int, evidence: str, *, has_served: bool) -> LogLost:

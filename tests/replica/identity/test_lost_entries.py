@@ -58,6 +58,7 @@ def test_it_stops_if_the_leader_has_overwritten_a_committed_entry(follower, cont
     with pytest.raises(LogLost, match=r"another entry 1 .*member remove 1") as refused:
         repeat(follower, 1, heartbeat(0))
     assert refused.value.by_peers
+    assert refused.value.is_intact
 
 
 def test_an_applied_entry_counts_as_committed():

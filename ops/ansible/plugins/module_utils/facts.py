@@ -125,11 +125,18 @@ def _paths(config: Json) -> list[str]:
     return found
 
 
+def _is_refused(path: str) -> bool:
+    """An intact log does not count, because its member may still be the survivor (cluster/datadir/own_log.py)."""
+    with contextlib.suppress(ValueError, KeyError, TypeError):
+        return not json.loads(read(f"{path}/refused.json") or "")["intact"]
+    return os.path.exists(f"{path}/refused.json")
+
+
 def _data(path: str) -> Json | None:
     with contextlib.suppress(ValueError, KeyError, TypeError):
         member = json.loads(read(f"{path}/member.json") or read(f"{path}/member.json.migrating") or "")
         ids = {"cluster": member["cluster_id"], "member": member["member_id"], "name": member["name"]}
-        return {"path": path, "refused": os.path.exists(f"{path}/refused.json"), **ids}
+        return {"path": path, "refused": _is_refused(path), **ids}
     contents = ("member.json*", "store/*", "wal/*.*", "member/*")  # the last is etcd's
     found = [one for pattern in contents for one in glob.glob(f"{glob.escape(path)}/{pattern}")]
     return {"path": path} if any(not one.endswith((".new", "lost+found")) for one in found) else None
