@@ -7,6 +7,7 @@ program takes. The member is filled, half of its keys are deleted, and the page'
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import subprocess
 import sys
@@ -108,8 +109,13 @@ def free_bytes(disk):
 def take(disk, size):
     """Let another program take this much more space, or all that is left."""
     with open(disk / "application.log", "ab") as file:
-        if size := min(size, free_bytes(disk)):
-            os.posix_fallocate(file.fileno(), file.tell(), size)
+        while left := min(size, free_bytes(disk)):
+            try:
+                os.posix_fallocate(file.fileno(), file.tell(), left)
+                return
+            except OSError as error:
+                if error.errno != errno.ENOSPC:  # otherwise the member has taken some of it meanwhile
+                    raise
 
 
 def follow_the_manual(cluster):
