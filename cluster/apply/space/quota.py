@@ -55,7 +55,7 @@ from storage.state.costs import newest_size
 
 WAITING_MAX = 10_000
 """The limit for callers that wait for the alarm. More are refused at once."""
-HEADROOM_PER_BYTE_MAX: Final = 10
+HEADROOM_PER_BYTE_MAX: Final = 13
 """The most bytes by which one byte of new data can reduce the disk space that is left for writes.
 
 The worst case is a long key on a lease: four copies, and the space to rewrite them.
