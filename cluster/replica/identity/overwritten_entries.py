@@ -95,7 +95,8 @@ class OverwrittenEntries:
                 f"continue with the others' data, run `kvorumctl member remove {self._core.id:x}` and add a new one. "
                 "If they have no quorum, restore a backup. To keep this member's data instead, stop the others. If "
                 f"you can give them their newest data back, do so, remove {REFUSED} from this member's data directory, "
-                "and start all members. Otherwise start this one with --force-new-cluster",
+                "and start all members. Otherwise start this one with --force-new-cluster, which loses the writes "
+                "that only the others have",
                 by_peers=True,
                 is_intact=True,
             )
