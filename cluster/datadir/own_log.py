@@ -48,8 +48,8 @@ class OwnLog:
     """Reads and writes log.json and refused.json for the member in `directory`, whose Raft log has the ID `log_id`.
 
     `is_new` says that the log has never been written. `may_apply` says that the node can ask the cluster to add it as a
-    new member (--auto-join), so that a refusal need not stop it. `is_forced` says the same of an intact log, because
-    the member is about to continue alone.
+    new member (--auto-join), so that a refusal need not stop it. `is_forced` says that the member is about to
+    continue alone, so that the refusal of an intact log need not stop it.
 
     Raises UnusableDataDir if an earlier refusal stops the member, or a file can't be read.
     """

@@ -93,8 +93,8 @@ class Defragmenter:
             quota.lent_bytes = reserve.file_bytes
         self._is_repeated = False  # whether the running defragmentation is in its second attempt
         self.needs_reopen = False
-        """Whether this process must restart because a defragmentation has run out of space for good. No other one
-        succeeds until the store is reopened, which the engine cannot do while the store is in use."""
+        """Whether this process must restart because a defragmentation has failed for lack of space. The next one needs
+        a reopened store, and the engine reopens it by itself only if it happens to be idle."""
 
     def defragment(self, caller: Caller, payload: bytes) -> None:
         parsed(pb.DefragmentRequest, payload)
