@@ -435,7 +435,7 @@ class Channel:
         """Record that ZeroMQ's handshake is done. next_batch() returns Hello from now on."""
         if connection.phase is Phase.DIALING:
             connection.phase = Phase.CONNECTED
-            connection.await_hello(now, self.dial_seconds)
+            connection.await_hello(now, self.endpoints.hello_seconds(connection.endpoint, self.dial_seconds))
 
     def lost(self, connection: Connection, now: float, reason: str) -> None:
         """Handle a closed connection. The caller has passed all of its data to received()."""

@@ -4,7 +4,7 @@
 
 Each step that a dial needs has a limit of its own, which starts when the client begins the step. So the number of
 steps does not matter, nor does the time between two calls, in which a synchronous client takes no step.
-Endpoints.step_seconds() gives the limit. Pure.
+Endpoints.step_seconds() and hello_seconds() give the limits. Pure.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ class Dial:
         self.dialed_at = now
         self._allow(now, limit_seconds)
 
-    def await_hello(self, now: float, dial_seconds: float) -> None:
-        """Restart the time limit after the handshake, so that Hello gets the whole dial timeout.
+    def await_hello(self, now: float, limit_seconds: float) -> None:
+        """Start the time limit of Hello, after the handshake.
 
         A gRPC socket accepts Hello before its handshake is complete, so it keeps its current limit.
         """
         if not self._is_grpc:
-            self._allow(now, dial_seconds)
+            self._allow(now, limit_seconds)
 
     def _allow(self, now: float, limit_seconds: float) -> None:
         self.limit_seconds = limit_seconds

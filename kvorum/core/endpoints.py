@@ -20,8 +20,8 @@ That time limit does not grow while the client is idle, so it is the same for a 
 starts a little above the duration of the quickest dial so far, but at no less than REDIAL_SECONDS. It grows with the
 time lost in dials that have timed out, up to the dial timeout.
 
-A connection that has timed out is not made again first, because its member may be silent. Only then do gRPC URLs get a
-short limit too: none of them is hidden, and the next member may be much farther away than the last.
+A connection that has timed out is not made again first, because its member may be silent. Only then do Hello and gRPC
+URLs get a short limit too: neither meets a hidden address, and the next member may be much farther away than the last.
 
 Pure: the caller passes in the time and a `random.Random`.
 """
@@ -209,6 +209,10 @@ class Endpoints:
         if len(self._list) == 1 or (isinstance(address, ClientUrl) and not self._has_timed_out):
             return longest
         return min(longest, max(REDIAL_SECONDS, DIAL_MARGIN * self._quickest_seconds, self.lost_seconds / 2))
+
+    def hello_seconds(self, address: str, longest: float) -> float:
+        """The time limit for Hello after the handshake: the dial timeout, unless a connection has timed out."""
+        return self.step_seconds(address, longest) if self._has_timed_out else longest
 
     def next(self) -> str:
         """The endpoint whose turn it is, even if it is backing off."""

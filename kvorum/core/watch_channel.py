@@ -354,7 +354,7 @@ class WatchChannel:
             return
         if connection.endpoint in self._routes.request_ports:
             connection.phase = Phase.HELLO_SENT
-            connection.await_hello(now, self._dial_seconds)
+            connection.await_hello(now, self.endpoints.hello_seconds(connection.endpoint, self._dial_seconds))
             self._outbox.append(HELLO)
         else:
             self._ready(connection, now)

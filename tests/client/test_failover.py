@@ -231,8 +231,9 @@ def test_lookups_take_turns_and_lead_to_the_native_port_of_the_same_address(monk
         assert names.rotation(native).order(resolver.resolve(native))[0] == f"tcp://{address}:2"
 
 
-def test_silent_endpoints_hardly_delay_the_return_after_a_stalled_connection():
-    urls = [ProtocolRule().choose(f"https://{host}:1") for host in "abc"]
+@pytest.mark.parametrize("scheme", ["https", "tcp"])
+def test_silent_endpoints_hardly_delay_the_return_after_a_stalled_connection(scheme):
+    urls = [ProtocolRule().choose(text) for text in ("https://a:1", f"{scheme}://b:1", f"{scheme}://c:1")]
     harness = calls.Harness(*urls)
     harness.read(timeout=60)
     harness.connect().timed_out = True
@@ -245,6 +246,20 @@ def test_silent_endpoints_hardly_delay_the_return_after_a_stalled_connection():
         harness.advance(connection.give_up_at - harness.now + 0.001)
     assert tried == urls[1:]
     assert harness.now - began < DIAL_SECONDS / 2
+
+
+def test_a_slow_hello_gets_enough_time_after_a_stalled_connection():
+    harness = calls.Harness(ProtocolRule().choose("https://a:1"), calls.B)
+    harness.read(timeout=60)
+    harness.connect().timed_out = True
+    harness.lose()
+    for _ in range(20):
+        connection = harness.dial()
+        harness.core.connected(connection, harness.now)
+        if connection.endpoint == calls.B and connection.give_up_at - harness.now > 0.9 * DIAL_SECONDS:
+            return
+        harness.advance(connection.give_up_at - harness.now + 0.001)
+    pytest.fail("the limit does not grow")
 
 
 def test_a_watch_refuses_a_listed_url_of_another_cluster_although_no_hello_has_an_id():

@@ -16,7 +16,8 @@ import kvorum.aio
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._connections import resolver
-from kvorum.core.endpoints import Endpoints
+from kvorum.core.channel import DIAL_SECONDS
+from kvorum.core.endpoints import REDIAL_SECONDS, Endpoints
 from kvorum.core.probe import PROBE_SECONDS
 from kvorum.core.watch import RESPONSE_BYTES, State, Watch
 from kvorum.core.watch_channel import PROGRESS_SECONDS, WatchChannel
@@ -218,6 +219,17 @@ def test_a_timeout_leads_to_another_port_unless_that_has_failed(timed_out, has_o
     harness.core.current.timed_out = timed_out
     harness.lose()
     assert harness.connect().endpoint == expected
+
+
+@pytest.mark.parametrize(("timed_out", "seconds"), [(True, REDIAL_SECONDS), (False, DIAL_SECONDS)])
+def test_hello_has_a_short_limit_only_after_a_timeout(timed_out, seconds) -> None:
+    harness = through("tcp://first:9")
+    answer_hello(harness)
+    harness.say_created(harness.created()[0])
+    harness.core.learn(harness.hello, "tcp://other:9")
+    harness.core.current.timed_out = timed_out
+    harness.lose()
+    assert harness.connect().give_up_at - harness.now == pytest.approx(seconds)
 
 
 # ---- a watch delivers, or fails
