@@ -31,7 +31,8 @@ A pending read that times out, is cancelled or moves on is cancelled at its node
 If the client has a user, calls wait in the outbox until it is logged in (kvorum.core.login).
 
 With discovery, the channel refreshes its list of members, also without calls (kvorum.core.discovery). If it has no
-connection when a refresh is due, it dials once.
+connection when a refresh is due, it dials once, at another endpoint each time. Such an *idle dial* must not delay a
+later call: its failure is not recorded in the endpoints, and it is given up if a call needs a connection.
 
 The caller passes in the time (seconds from any origin), a `random.Random`, and the network events. It reads
 `opening`, `closing`, cancelling(), next_batch() and `finished`. Nothing that arrives from the network raises here:
@@ -116,7 +117,7 @@ class Channel:
         self._exactly_once = exactly_once
         self._avoided = 0  # see avoid()
         self._now = 0.0  # the latest time that the caller has passed in
-        self._is_idle_dial = False  # the latest dial is a refresh's, and no call has waited for it
+        self._idle_failures = 0  # the idle dials that have failed in a row
         self._session = Session()
         self._clear(None)
 
@@ -131,6 +132,7 @@ class Channel:
         self.opening: list[Connection] = []
         self.closing: list[Connection] = []
         self.current: Connection | None = None
+        self._is_idle_dial = False  # `current` was dialed for a refresh, and is not ready yet
         self.wake_at = NEVER
         """When tick() is due."""
         self._sweep_at = NEVER  # the earliest deadline of any call, or earlier
@@ -218,7 +220,6 @@ class Channel:
             self._finish(call, errors.RequestTooLarge())
             return
         call.submitted_at = now
-        self._is_idle_dial = False
         self._now = now
         stream = call.stream
         # Three cases: the call has to be sent, its stream's next part or end is here already, or it waits for a part.
@@ -240,7 +241,7 @@ class Channel:
             self._sweep_at = call.deadline
             if call.deadline < self.wake_at:
                 self.wake_at = call.deadline
-        if self.current is None:
+        if self.current is None or self._is_idle_dial:
             self.wake_at = min(self.wake_at, max(now, self.endpoints.usable_at()))
         elif self.login is not None:
             self.wake_at = min(self.wake_at, max(now, self.login.due_at))
@@ -321,9 +322,10 @@ class Channel:
         current = self.current
         if current is None:
             pass
+        elif self._is_idle_dial and (self.outbox or now >= current.give_up_at):
+            self._drop(current, now, "the refresh was given up")
         elif current.phase < Phase.READY and now >= current.give_up_at:
-            if not self._is_idle_dial:  # or a long outage would make the next call wait long at a hidden address
-                self.endpoints.ran_out(current.limit_seconds)
+            self.endpoints.ran_out(current.limit_seconds)
             self._drop(current, now, f"no answer within {current.limit_seconds:.3g} s")
         elif self.login is not None and self._awaits_login and self.login.tick(now):
             self._suspect(current, now, "does not answer the login")
@@ -346,9 +348,10 @@ class Channel:
     def _set_wake(self) -> None:
         """Set `wake_at` to the earliest time at which tick() has something to do."""
         wake = min(self._sweep_at, self._backlog.retry_at, self.discovery.refresh_at)
+        if self.outbox and (self.current is None or self._is_idle_dial):
+            wake = min(wake, self.endpoints.usable_at())
         if self.current is None:
-            if self.outbox:
-                wake = min(wake, self.endpoints.usable_at())
+            pass
         elif self.current.phase < Phase.READY:
             wake = min(wake, self.current.give_up_at)
         else:
@@ -372,11 +375,11 @@ class Channel:
             connection.probe_due = not connection.probe_id  # only one Status request is in flight at a time
 
     def _dial(self, now: float) -> None:
-        address = self.endpoints.choose(now)
+        address = self.endpoints.choose(now) if self.outbox else self.endpoints.next(self._idle_failures)
         if address is not None:
             self.current = Connection(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
             self.opening.append(self.current)
-            self._is_idle_dial = not self.load
+            self._is_idle_dial = not self.outbox
         else:
             self._fail_if_refused_everywhere()
 
@@ -637,6 +640,8 @@ class Channel:
             self._fail_if_refused_everywhere()
             self._set_wake()
             return
+        self._is_idle_dial = False
+        self._idle_failures = 0
         connection.phase = Phase.READY
         connection.ready_at = now
         connection.sessions = hello.sessions
@@ -829,6 +834,10 @@ class Channel:
             self._draining.remove(connection)
             if remainder := self._remainders.pop(connection, None):
                 remainder.parts.interrupt(connection, reason)
+        elif self._is_idle_dial:
+            self._is_idle_dial = False
+            self._idle_failures += 1
+            self._leave_current()
         else:
             assert connection is self.current
             if connection.phase is Phase.READY:  # it has worked, so the reconnect starts with short time limits

@@ -214,9 +214,10 @@ class Endpoints:
         """The time limit for Hello after the handshake: the dial timeout, unless a connection has timed out."""
         return self.step_seconds(address, longest) if self._has_timed_out else longest
 
-    def next(self) -> str:
-        """The endpoint whose turn it is, even if it is backing off."""
-        return self._list[self._turn].address
+    def next(self, skip: int = 0) -> str:
+        """The endpoint whose turn it is, or the one `skip` positions after it, even if it is backing off."""
+        endpoints = self._list  # another thread may replace it
+        return endpoints[(self._turn + skip) % len(endpoints)].address
 
     def usable_at(self) -> float:
         """The earliest time at which any endpoint is usable. Infinite if the list is empty."""

@@ -14,6 +14,7 @@ import kvorum
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import discovery
+from kvorum.core.channel import DIAL_SECONDS
 from kvorum.core.discovery import REFRESH_SECONDS
 from kvorum.core.endpoints import Endpoints
 from kvorum.core.login import Login
@@ -26,6 +27,7 @@ from tests.client.simulated_client import Member, World, kill, reset
 from tests.timing import HANG_SECONDS, eventually
 
 NEAR = 0.001
+BALANCER = "tcp://balancer:1"
 TOKEN = pb.AuthenticateResponse(token="token").SerializeToString()
 
 
@@ -64,6 +66,48 @@ def test_an_outage_while_the_client_is_idle_does_not_lengthen_its_dials_of_hidde
         world.run(refreshes * REFRESH_SECONDS + 5)
         listed.state = "serving"
         assert world.call(1).error is None
+
+
+def refresh_in_an_outage(refreshes):
+    """Lose a balancer's connection, and fail the dials of some refreshes. Returns the harness and their endpoints."""
+    harness = Harness(BALANCER)
+    harness.read()
+    harness.connect(members=(A, B, C))
+    harness.answer(*harness.sent())
+    harness.lose()
+    dialed = []
+    for _ in range(refreshes):
+        harness.advance(harness.core.discovery.refresh_at - harness.now)
+        dialed.append(harness.dial().endpoint)
+        harness.advance(DIAL_SECONDS)
+    return harness, dialed
+
+
+def test_the_refreshes_of_an_idle_client_try_each_endpoint():
+    _, dialed = refresh_in_an_outage(5)
+    assert dialed == [BALANCER, A, B, C, BALANCER]
+
+
+@pytest.mark.parametrize("is_dialing", [False, True])
+@pytest.mark.parametrize("refreshes", range(4))
+def test_after_an_outage_the_call_of_an_idle_client_dials_its_balancer_first(refreshes, is_dialing):
+    harness, _ = refresh_in_an_outage(refreshes)
+    if is_dialing:
+        harness.advance(harness.core.discovery.refresh_at - harness.now)
+        harness.dial()
+    call = harness.read()
+    assert harness.connect().endpoint == BALANCER
+    harness.answer(*harness.sent())
+    assert (call.finished, call.error) == (True, None)
+
+
+def test_a_call_uses_the_connection_that_a_refresh_has_made():
+    harness, _ = refresh_in_an_outage(1)
+    harness.advance(harness.core.discovery.refresh_at - harness.now)
+    connection = harness.connect(members=(A, B, C))
+    harness.read()
+    harness.advance(0)
+    assert (harness.connection, connection.endpoint) == (connection, A)
 
 
 def test_a_removed_member_is_not_dialed_again_unless_it_is_listed():
