@@ -111,7 +111,11 @@ export class Deadline {
   #pause?: NodeJS.Timeout;
   readonly #unsubscribe: (() => void)[];
 
-  constructor(timeout: number, closed: AbortSignal, signal?: AbortSignal) {
+  constructor(
+    readonly timeout: number,
+    closed: AbortSignal,
+    signal?: AbortSignal,
+  ) {
     milliseconds("timeout", timeout);
     const end = (reason: unknown) => this.#end(reason);
     this.#unsubscribe = [onAbort(signal, end), onAbort(closed, end)];

@@ -188,6 +188,31 @@ test("a login leaves a member that cannot serve after one timeout", async (t) =>
   await assert.rejects(get, RefusedError);
 });
 
+test("a call that times out behind a login leaves a member that cannot serve", async (t) => {
+  const { a, b, client } = await setUp(t, { user: "ada", password: "secret" });
+  for (const node of [a, b]) node.automatic.delete(methods.authenticate.number);
+  const get = client.get("k");
+  await a.next(methods.authenticate);
+  await assert.rejects(client.get("k", { timeout: 600 }), UnavailableError);
+  const next = client.get("k", { timeout: 4000 }); // ends before the login's own limit
+  const refused = Promise.all([assert.rejects(get, RefusedError), assert.rejects(next, RefusedError)]);
+  (await b.next(methods.authenticate)).fail(3, "etcdserver: authentication failed, invalid user ID or password");
+  await refused;
+});
+
+test("a call that times out behind a slow login stays at a member that serves", async (t) => {
+  const { a, b, client } = await setUp(t, { user: "ada", password: "secret" });
+  a.automatic.delete(methods.authenticate.number);
+  a.automatic.set(methods.authStatus.number, (request) => request.send({}));
+  for (const node of [a, b]) node.automatic.set(methods.put.number, succeed);
+  const put = client.put("k", "v");
+  const login = await a.next(methods.authenticate);
+  await assert.rejects(client.get("k", { timeout: 1000 }), UnavailableError);
+  login.reply(pb.AuthenticateResponse, { token: "slow" });
+  await put;
+  assert.equal(b.logins, 0);
+});
+
 test("a login stays at a member whose round trip exceeds the client's timeout", async (t) => {
   const node = await FakeNode.start(t);
   node.automatic.set(methods.authStatus.number, (request) => request.send({}));

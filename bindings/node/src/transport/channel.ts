@@ -28,6 +28,8 @@ const DISCOVERY_TIMEOUT_MILLISECONDS = 10_000;
 const LOCAL_METHODS = [methods.hello.number, methods.status.number, methods.memberList.number];
 /** Needs a leader, but no login. */
 const LOGIN_PROBE = { ...methods.authStatus };
+/** The share of a timeout that passes before a waiting login is probed. The probe has the rest. */
+const PROBE_SHARE = 0.1;
 const OWN_CALL_ROUND_TRIPS = 3;
 const SESSION_CLOSE_MILLISECONDS = 500;
 
@@ -51,11 +53,14 @@ interface Call {
 /** A channel, or a view of it under a namespace. */
 export type Caller = Pick<Channel, "call">;
 
+const probeDelay = (timeout: number) => Math.min(timeout * PROBE_SHARE, 5000);
+const noResponse = () => new UnavailableError(Code.Unavailable, "the node does not respond");
+
 export class Channel {
   readonly login: Login;
   readonly #links: Failover<Link>;
   #closing?: ClosedError;
-  readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {}, this.#ownOptions)).session);
+  readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {}, this.#ownOptions())).session);
 
   /** @param main The channel whose token this one borrows, and which refreshes the list of members for both. */
   constructor(
@@ -65,7 +70,7 @@ export class Channel {
   ) {
     const { credentials } = options;
     this.#links = new Failover(cluster, (target, limit) => cluster.link(target, limit));
-    const probeInterval = Math.min(Math.max(options.timeout / 10, 100), 5000);
+    const probeInterval = Math.max(probeDelay(options.timeout), 50);
     let borrowed: string | undefined;
     this.login = new Login(
       credentials &&
@@ -74,7 +79,7 @@ export class Channel {
           const probes = setInterval(() => void this.#leaveIfLoginHangs(), probeInterval).unref();
           const login = this.call(methods.authenticate, credentials, { timeout });
           const { token } = await login.finally(() => clearInterval(probes));
-          if (this.#links.current) await this.#greet(token, this.#ownOptions.timeout).catch(ignore);
+          if (this.#links.current) await this.#greet(token, this.#ownOptions().timeout).catch(ignore);
           return token;
         }),
     );
@@ -158,7 +163,7 @@ export class Channel {
     deadline: Deadline,
   ): Promise<Response> {
     const isAnonymous = method.number === methods.authenticate.number || Object.is(method, LOGIN_PROBE);
-    call.token = isAnonymous ? "" : (this.login.token ?? (await this.login.obtain(deadline)));
+    call.token = isAnonymous ? "" : (this.login.token ?? (await this.#awaitLogin(deadline)));
     let link = await this.link(deadline, payload.length);
     const inSession = method.resend === "in-session" && this.options.exactlyOnce;
     if (inSession && !call.inDoubt && link.hello.sessions && this.#sessions.due) {
@@ -212,6 +217,22 @@ export class Channel {
     }
   }
 
+  /** Waits for the token. A call that times out leaves the member if that has not responded to a probe either. */
+  async #awaitLogin(deadline: Deadline): Promise<string> {
+    let silent: Link | undefined;
+    const timer = setTimeout(() => {
+      silent = this.#links.current;
+      void this.#leaveIfLoginHangs().then(() => (silent = undefined));
+    }, probeDelay(deadline.timeout));
+    try {
+      return await this.login.obtain(deadline);
+    } finally {
+      clearTimeout(timer);
+      const fitsDistance = silent && deadline.timeout >= OWN_CALL_ROUND_TRIPS * silent.roundTripMilliseconds;
+      if (deadline.timedOut && fitsDistance && silent?.connection.stalled) silent.connection.abandon(noResponse());
+    }
+  }
+
   /** Whether to make another attempt. Drops the token or session that the error has rejected. */
   #prepareResend(method: Method<unknown, unknown>, call: Call, error: unknown): boolean {
     if (call.recorded || (call.inDoubt && !call.session)) return false;
@@ -237,21 +258,21 @@ export class Channel {
   }
 
   /** The options of the calls that the channel makes itself. The client's timeout can be too short for the distance. */
-  get #ownOptions(): { timeout: number } {
+  #ownOptions(share = 1): { timeout: number } {
     const roundTrip = this.#links.current?.roundTripMilliseconds ?? 0;
-    return { timeout: Math.max(this.options.timeout, OWN_CALL_ROUND_TRIPS * roundTrip) };
+    return { timeout: Math.max(share * this.options.timeout, OWN_CALL_ROUND_TRIPS * roundTrip) };
   }
 
   #leaveIfUseless(): void {
     const connection = this.#links.current?.connection;
-    if (connection?.stalled) connection.abandon(new UnavailableError(Code.Unavailable, "the node does not respond"));
+    if (connection?.stalled) connection.abandon(noResponse());
     else if (connection) this.#leaveIfLeaderless().catch(ignore);
   }
 
   /** Such a member still answers serializable reads, and fails the others only after the deadline of many callers. */
   readonly #leaveIfLeaderless = shared(async () => {
     const connection = this.#links.current?.connection;
-    const { leader } = await this.call(methods.status, methods.status.request.create(), this.#ownOptions);
+    const { leader } = await this.call(methods.status, methods.status.request.create(), this.#ownOptions());
     if (!leader) connection?.abandon(new UnavailableError(Code.Unavailable, Text.noLeader));
   });
 
@@ -259,7 +280,7 @@ export class Channel {
   readonly #leaveIfLoginHangs = shared(async () => {
     const connection = this.#links.current?.connection;
     if (!connection) return;
-    await this.call(LOGIN_PROBE, {}, this.#ownOptions).catch((error) => {
+    await this.call(LOGIN_PROBE, {}, this.#ownOptions(1 - PROBE_SHARE)).catch((error) => {
       if (error instanceof UnavailableError && this.login.token === undefined) connection.abandon(error);
     });
   });
