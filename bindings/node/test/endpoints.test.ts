@@ -60,3 +60,22 @@ test("all addresses of a name are used", { skip: process.platform !== "linux" },
   number(nodes, [0]);
   assert.deepEqual(await chosen({ ...options, spread: false }, 1), [1]);
 });
+
+test("after an outage, a call does not wait for the dial of a refresh", async (t) => {
+  const intervals = t.mock.method(globalThis, "setInterval");
+  const [balancer, hidden] = [await FakeNode.start(t), await FakeNode.start(t)];
+  balancer.advertised = { native: hidden.endpoint };
+  balancer.others = [hidden];
+  hidden.automatic.delete(methods.hello.number);
+  number([balancer]);
+  const client = new Client({ endpoints: balancer.endpoint, timeout: 60_000 });
+  t.after(() => client.close());
+  const [refresh] = intervals.mock.calls.find((call) => call.arguments[1] === 30_000)!.arguments;
+  await client.get("k");
+  balancer.stop();
+  const refreshes = setInterval(refresh, 20);
+  await hidden.next(methods.hello);
+  clearInterval(refreshes);
+  number([await FakeNode.start(t, new URL(balancer.endpoint).host)]);
+  await client.get("k", { timeout: 1800 }); // the refresh's Hello has 2 s
+});

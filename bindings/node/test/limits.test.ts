@@ -29,14 +29,6 @@ test("the limit grows with the lost time until the client has recovered", () => 
   assert.equal(limit.milliseconds, 300);
 });
 
-test("dials for which only a refresh has waited do not lengthen the limit", () => {
-  const limit = new HandshakeLimit();
-  limit.met(1);
-  limit.isAwaited = false;
-  for (let dials = 0; dials < 10; dials++) limit.exceeded();
-  assert.equal(limit.milliseconds, 300);
-});
-
 test("refusals are permanent after 60 s without a gap", () => {
   const refusals = new Refusals();
   refusals.add(0);

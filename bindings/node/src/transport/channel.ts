@@ -59,6 +59,8 @@ const noResponse = () => new UnavailableError(Code.Unavailable, "the node does n
 export class Channel {
   readonly login: Login;
   readonly #links: Failover<Link>;
+  /** Used by refreshes while the calls have no connection. Its dials and failures must not delay the next call. */
+  readonly #refreshLinks: Failover<Link>;
   #closing?: ClosedError;
   readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {}, this.#ownOptions())).session);
 
@@ -70,6 +72,8 @@ export class Channel {
   ) {
     const { credentials } = options;
     this.#links = new Failover(cluster, (target, limit) => cluster.link(target, limit));
+    this.#refreshLinks = new Failover(cluster, (target, limit) => cluster.link(target, limit));
+    this.#links.onFailure = (name, error) => this.#refreshLinks.avoid(name, error);
     const probeInterval = Math.max(probeDelay(options.timeout), 50);
     let borrowed: string | undefined;
     this.login = new Login(
@@ -143,6 +147,7 @@ export class Channel {
   /** Moves the calls away from a member, where they would wait for its request timeout. */
   avoid(name: string, error: KvorumError): void {
     this.#links.avoid(name, error);
+    this.#refreshLinks.avoid(name, error);
   }
 
   /** Rejects new calls with `reason`, and frees the session if that is quick. Otherwise it expires. */
@@ -288,6 +293,7 @@ export class Channel {
   /** Asks for the members again. It reconnects if necessary, because the client may only watch or renew. */
   async #refreshMembers(): Promise<void> {
     if (!this.cluster.wasReached) return;
+    if (this.#links.current) this.#refreshLinks.current?.connection.close("the calls have a connection");
     const hello = await this.#greet(this.login.token ?? "", DISCOVERY_TIMEOUT_MILLISECONDS);
     if (hello.members.length > 1) return;
     // Either the cluster has one member, or the token has expired. MemberList needs a login, so it settles both.
@@ -300,7 +306,7 @@ export class Channel {
   async #greet(token: string, timeout: number): Promise<pb.HelloResponse> {
     const deadline = this.deadline({ timeout });
     try {
-      const { connection, address } = this.#links.current ?? (await this.#links.connect(deadline, true));
+      const { connection, address } = this.#links.current ?? (await this.#refreshLinks.connect(deadline));
       return await this.cluster.greet(connection, address, token, deadline);
     } finally {
       deadline.clear();

@@ -43,9 +43,8 @@ export class Failover<T extends { connection: Connection }> {
   }
 
   /** Tries members until one accepts, none ever will, or the deadline passes. */
-  async connect(deadline: Deadline, isRefresh = false): Promise<T> {
+  async connect(deadline: Deadline): Promise<T> {
     while (!this.current) {
-      this.handshakeLimit.isAwaited ||= !isRefresh;
       deadline.cause = this.lastError ?? deadline.cause;
       await deadline.wait(this.#tryNext);
     }
@@ -88,8 +87,6 @@ export class Failover<T extends { connection: Connection }> {
       if (!refusal) return;
       this.#beginRound();
       throw refusal;
-    } finally {
-      this.handshakeLimit.isAwaited = false;
     }
   });
 

@@ -12,11 +12,6 @@ export class HandshakeLimit {
   #quickest = Infinity;
   /** The time that dials have lost since the last recovery. */
   #lost = 0;
-  /**
-   * Whether more than a refresh of the members has waited for the present dial. Only then may the limit grow, or a long
-   * outage would make an idle client's next call wait long at a hidden address.
-   */
-  isAwaited = true;
 
   get milliseconds(): number {
     return Math.min(CONNECT_MILLISECONDS, Math.max(REDIAL_MILLISECONDS, MARGIN * this.#quickest, this.#lost / 2));
@@ -29,7 +24,7 @@ export class HandshakeLimit {
 
   /** Records a handshake that has run out of time. */
   exceeded(): void {
-    if (this.isAwaited) this.#lost += this.milliseconds;
+    this.#lost += this.milliseconds;
   }
 
   /**
