@@ -48,6 +48,7 @@ final class Calls implements Connection.Handler {
     private final Loop loop;
     private final Options options;
     private final Sessions sessions;
+    private final Scout scout;
     private final Consumer<KvorumException> refused;
     private final Map<Connection, Link> links = new HashMap<>();
     private final Set<Call<?>> unfinished = new LinkedHashSet<>();
@@ -74,6 +75,7 @@ final class Calls implements Connection.Handler {
         this.members = members;
         this.login = login;
         sessions = new Sessions(loop, this, options);
+        scout = new Scout(loop, members, options.curve(), this::askForMembers);
     }
 
     <T> Call<T> call(Method method, MessageLite request, Parser<T> parser, long timeoutNanos) {
@@ -128,13 +130,21 @@ final class Calls implements Connection.Handler {
     }
 
     /**
-     * Asks for the members again. It reconnects if necessary, because the client may only watch or renew. After a
-     * failure the old list stays.
+     * Asks for the members again. It reconnects if necessary, because the client may only watch or renew, but only once
+     * the scout has reached the cluster. After a failure the old list stays.
      */
     void refreshMembers() {
         if (!options.discover() || !members.wasReached()) {
             return;
         }
+        if (current == null || current.hello == null) {
+            scout.search();
+        } else {
+            askForMembers();
+        }
+    }
+
+    private void askForMembers() {
         refresh = repeatHello();
         refresh.thenAccept(hello -> {
             if (hello.getMembersCount() > 1) {

@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.stream.Stream;
 
 /**
  * The known members, and the choice of the next one: one that works, or else whose back-off ends earliest. The
@@ -88,6 +89,11 @@ final class Members {
             return working;
         }
         return preferred != null && preferred.notBefore <= now ? preferred : Collections.min(known.values(), ORDER);
+    }
+
+    /** All endpoints, beginning with the next one. */
+    List<Member> inOrder(long now) {
+        return Stream.concat(Stream.of(next(now)), known.values().stream().sorted(ORDER)).distinct().toList();
     }
 
     /** The time that a dial has for the ZeroMQ greeting. */
