@@ -41,6 +41,12 @@ class OnceStore(SessionStore):
         return self.results[record.id] if record.method == Method.PUT else answer
 
 
+def first_statement(frame: FrameType) -> int:
+    """The line of the first statement that the frame's function executes, which may follow a docstring."""
+    code = frame.f_code
+    return min(line for _, _, line in code.co_lines() if line and line > code.co_firstlineno)
+
+
 @contextlib.contextmanager
 def at_line(number: int, action: Callable[[], object]) -> Iterator[list[int]]:
     """Run `action` like a signal handler, before the nth line that this thread executes in the client. The list gets an
@@ -51,7 +57,7 @@ def at_line(number: int, action: Callable[[], object]) -> Iterator[list[int]]:
         if reached or not frame.f_code.co_filename.startswith(PACKAGE):
             return None
         # asyncio itself loses a callback that is interrupted at its very start.
-        starts = frame.f_code.co_qualname == "ChannelDriver._turn" and frame.f_lineno == frame.f_code.co_firstlineno + 1
+        starts = frame.f_code.co_qualname == "ChannelDriver._turn" and frame.f_lineno == first_statement(frame)
         if event == "line" and not starts and next(lines) == number:
             reached.append(number)
             action()
