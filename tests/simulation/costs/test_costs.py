@@ -10,7 +10,7 @@ from cluster.raft.message import MessageType
 from cluster.raft.offers import Offers
 from cluster.replica.links.forwarded_proposals import ForwardedProposals
 from cluster.replica.links.member_link import MemberLink
-from tests.seeds import fixed_or_new
+from tests.seeds import new_seeds, open_ended
 from tests.simulation.costs.judges import check_overload
 from tests.simulation.costs.scenarios import Direction, Fault, Scenario, cluster, draw, run
 from tests.simulation.costs.tcp import Wire
@@ -35,14 +35,24 @@ def test_scenario(name):
     run(SCENARIOS[name])
 
 
-@fixed_or_new(range(100))
-def test_many_seeds(seeds):
-    for seed in seeds():
-        try:
-            run(draw(seed), seed)
-        except Exception as error:
-            error.add_note(f"python -m tests.simulation.costs {seed} --trace")
-            raise
+def check_seed(seed):
+    try:
+        run(draw(seed), seed)
+    except Exception as error:
+        error.add_note(f"python -m tests.simulation.costs {seed} --trace")
+        raise
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(100))
+def test_fixed_seed(seed):
+    check_seed(seed)
+
+
+@open_ended
+def test_new_seeds():
+    for seed in new_seeds():
+        check_seed(seed)
 
 
 @pytest.mark.soak

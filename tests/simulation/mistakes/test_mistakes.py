@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.seeds import fixed_or_new
+from tests.seeds import new_seeds, open_ended
 from tests.simulation.mistakes.sequences import draw, run
 
 SCRIPTS = {
@@ -84,7 +84,13 @@ FOUND = (362, 396, 514, 276342485281, 591435729047, 700000000053, 700000000111, 
 FOUND += (810000000035, 810000000332, 810000000688, 930000000129)
 
 
-@fixed_or_new([*range(3, 200), *FOUND])
-def test_many_seeds(seeds):
-    for seed in seeds():
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", [*range(3, 200), *FOUND])
+def test_fixed_seed(seed):
+    run(draw(seed), seed)
+
+
+@open_ended
+def test_new_seeds():
+    for seed in new_seeds():
         run(draw(seed), seed)
