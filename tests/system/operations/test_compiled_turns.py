@@ -13,18 +13,25 @@ from tests.system.harness.cluster import ROOT, Cluster
 UPDATES, SAMPLE = 400, 20
 
 COUNTER = """
-import os, sys
-calls = {{}}
+import mmap, os, sys
+with open({current!r}, "rb") as file:
+    current = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+latest = {{}}
+counts = {{}}
 def count(frame, event, _):
-    if event == "call":
-        code = frame.f_code
-        calls[code] = calls.get(code, 0) + 1
-        if calls[code] % {sample} == 0:
+    code = frame.f_code
+    if event == "call" and latest.get(code) != current[0]:
+        latest[code] = current[0]
+        counts[code] = counts.get(code, 0) + 1
+        if counts[code] % {sample} == 0:
             with open({log!r}, "a") as log:
                 log.write(f"{{os.getpid()}} {{frame.f_globals.get('__name__')}} {{code.co_qualname}}\\n")
 sys.setprofile(count)
 """
-"""A sitecustomize.py that logs every SAMPLE-th call of each interpreted function."""
+"""A sitecustomize.py that counts the updates during which each interpreted function runs, and logs every SAMPLE-th.
+
+The byte in the file `current` changes with each update. Further calls during one update do not count, because a tick
+calls some functions many times."""
 
 SLOW_TICKS = {"heartbeat-interval": "500", "election-timeout": "2500"}
 """What runs at each tick must stay rarer than the updates, also on a busy machine."""
@@ -34,9 +41,12 @@ INTERPRETED = {"native.poller", "storage.engine.rocks"}
 
 
 def frequent_modules(log):
-    """kvorum's modules of which one process has called one function about once for each update, or more often."""
+    """kvorum's modules of which one process has called one function during most updates.
+
+    A process that lags behind the client handles some updates together, so it does not reach all of them.
+    """
     counts = Counter(tuple(line.split()) for line in log.splitlines())
-    modules = {module for (_, module, _), count in counts.items() if count * SAMPLE >= UPDATES - 2 * SAMPLE}
+    modules = {module for (_, module, _), count in counts.items() if count * SAMPLE >= UPDATES * 3 // 4}
     return {module for module in modules if (ROOT / compile.source(module)).is_file()}
 
 
@@ -50,7 +60,9 @@ def update(client):
 @pytest.mark.parametrize("protocol", ["grpc", "native"])
 def test_modules_that_run_for_every_update_are_compiled(tmp_path, protocol):
     log = tmp_path / "calls"
-    (tmp_path / "sitecustomize.py").write_text(COUNTER.format(sample=SAMPLE, log=str(log)))
+    current = tmp_path / "current"
+    current.write_bytes(bytes(1))
+    (tmp_path / "sitecustomize.py").write_text(COUNTER.format(sample=SAMPLE, log=str(log), current=str(current)))
     with Cluster(tmp_path / "cluster", settings=SLOW_TICKS, environment={"PYTHONPATH": str(tmp_path)}) as cluster:
         users.enable(cluster)
         leader = cluster.leader()
@@ -59,7 +71,9 @@ def test_modules_that_run_for_every_update_are_compiled(tmp_path, protocol):
             client.put("a", "old")
             events, _ = client.watch_prefix("a", prev_kv=True)
             log.write_text("")
-            for _ in range(UPDATES):
+            for number in range(UPDATES):
+                with current.open("r+b") as file:  # a truncation would break the mappings
+                    file.write(bytes([number % 256]))
                 update(client)
                 next(events)
             found = frequent_modules(log.read_text())
