@@ -3,9 +3,18 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import re
 import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+UNSUPPORTED = frozenset({errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOLCK, errno.EINVAL})
+"""The error numbers with which file systems report that they lack hard links, locks, or fsync for directories."""
+_PARTIAL = re.compile(r"\.kvorum-[0-9a-f]{16}\.part")
 
 
 def exists(path: str | os.PathLike[str]) -> bool:
@@ -47,6 +56,96 @@ def sync_dir(path: str | os.PathLike[str]) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def atomic_write(path: str | os.PathLike[str], *, mode: int = 0o600, replace: bool = True) -> Iterator[BinaryIO]:
+    """Yield a new file, which durably gets the name `path` if the block ends without an exception.
+
+        create and lock .kvorum-RANDOM.part ──▶ the block writes ──▶ fsync ──▶ rename ──▶ fsync the directory
+
+    Each call has its own partial file. So `path` has its former content or the whole output of one call, also after a
+    crash or with several writers. An exception removes the partial file. After a crash, the next call that writes to
+    the same directory does.
+
+    Args:
+      mode: the file's permissions, which the umask reduces.
+      replace: whether an existing file is replaced. If not, exactly one of several writers succeeds.
+    Raises:
+      FileExistsError: `path` exists and `replace` is false, or it is not a regular file, such as /dev/null.
+      OSError: the file cannot be written.
+    """
+    target = Path(path)
+    if exists(target) and not is_file(target):
+        raise FileExistsError(errno.EEXIST, "Not a regular file", os.fspath(path))
+    partial = target.parent / f".kvorum-{os.urandom(8).hex()}.part"
+    try:
+        remove_abandoned(target.parent)
+        with _create_locked(partial, mode) as file:
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+            if replace:
+                os.replace(partial, target)
+            else:
+                _link(partial, target)
+    except OSError as error:
+        if error.filename == os.fspath(partial):  # the user does not know that name
+            raise OSError(error.errno, error.strerror, os.fspath(path)) from None
+        raise
+    finally:
+        with suppress(OSError):  # it has been renamed, or remove_abandoned() will find it
+            partial.unlink()
+    sync_dir(target.parent)
+
+
+def remove_abandoned(directory: Path) -> list[Path]:
+    """Remove the partial files that killed callers of atomic_write() have left in `directory`, and return their paths.
+
+    A writer that still runs holds a lock on its file. Files of other users stay if they cannot be tested or removed.
+    """
+    removed = []
+    for path in directory.glob(".kvorum-*.part"):
+        with suppress(FileNotFoundError, BlockingIOError, PermissionError):
+            if _PARTIAL.fullmatch(path.name) and stat.S_ISREG(path.lstat().st_mode):
+                with open(path, "rb") as file:
+                    with if_supported():
+                        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                    path.unlink()
+                removed.append(path)
+    return removed
+
+
+@contextmanager
+def _create_locked(path: Path, mode: int) -> Iterator[BinaryIO]:
+    """Create a file and hold its lock. It is created again if remove_abandoned() has found it before it was locked."""
+    while True:
+        with open(path, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+            with if_supported():
+                fcntl.flock(file, fcntl.LOCK_EX)
+            if exists(path):
+                yield file
+                return
+
+
+def _link(source: Path, target: Path) -> None:
+    """Give `source` the name `target`, or raise FileExistsError."""
+    with if_supported():
+        os.link(source, target)
+        return
+    # Without hard links, as on a USB stick, an empty file claims the name.
+    target.touch(exist_ok=False)
+    os.replace(source, target)
+
+
+@contextmanager
+def if_supported() -> Iterator[None]:
+    """Ignore the error of a file system that lacks the operation."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in UNSUPPORTED:
+            raise
 
 
 def free_bytes(path: str | os.PathLike[str]) -> int:

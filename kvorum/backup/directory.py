@@ -20,7 +20,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from kvorum._shared.filesystem import exists, is_dir, sync_dir
+from kvorum._shared.filesystem import UNSUPPORTED, exists, if_supported, is_dir, sync_dir
 from kvorum.backup.objects import (
     ObjectExists,
     ObjectMissing,
@@ -45,8 +45,6 @@ beyond those, the next pass keeps four times as many.
 """
 
 _TRANSIENT = {errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EMFILE, errno.ENFILE}
-_UNSUPPORTED = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOLCK, errno.EINVAL}
-"""The error numbers with which file systems report that they lack hard links, locks, or fsync for directories."""
 _PUBLISH_ATTEMPTS = 5
 
 
@@ -255,16 +253,6 @@ def _first_entries(folder: Path, start: str, count: int) -> list[str]:
     return sorted(found)[:count]
 
 
-@contextmanager
-def if_supported() -> Iterator[None]:
-    """Ignore the error of a file system that lacks the operation."""
-    try:
-        yield
-    except OSError as error:
-        if error.errno not in _UNSUPPORTED:
-            raise
-
-
 def _write_all(descriptor: int, chunk: bytes) -> None:
     rest = memoryview(chunk)
     while rest:
@@ -275,5 +263,5 @@ def _sync_folder(folder: Path) -> None:
     try:
         sync_dir(folder)
     except OSError as error:
-        if error.filename or error.errno not in _UNSUPPORTED:  # only an error of open() has a file name
+        if error.filename or error.errno not in UNSUPPORTED:  # only an error of open() has a file name
             raise

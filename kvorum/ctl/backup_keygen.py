@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import sys
 
 import click
 
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import atomic_write
 from kvorum.backup.encryption import generate_key
 from kvorum.backup.objects import MissingExtra
 from kvorum.ctl.errors import Exit, Failure
@@ -24,26 +23,12 @@ def keygen(file: str) -> None:
     """
     try:
         text, recipient = generate_key()
-        _write_private(file, text)
+        # The file is durable before the public key is printed, so no archive is encrypted to a key that a crash lost.
+        with atomic_write(file, replace=False) as output:
+            output.write(text.encode("ascii"))
     except MissingExtra as error:
         raise Failure(Exit.ERROR, str(error)) from error
     except OSError as error:
         raise Failure(Exit.IO, f"cannot create {file}: {error.strerror}") from error
     print(f"The private key is in {file}. Without it, the archive cannot be restored.", file=sys.stderr)
     print(recipient)
-
-
-def _write_private(path: str, text: str) -> None:
-    """Create the key file, readable only by its owner.
-
-    It is synced, so that no archive is encrypted to a key that a crash has lost.
-    """
-    with open(path, "x", encoding="ascii", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-        try:
-            file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        except OSError:
-            os.unlink(path)
-            raise
-    sync_dir(os.path.dirname(path))
