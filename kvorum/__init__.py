@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     Etcd3Exception = KvorumError
     etcdrpc = etcd_pb2
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 __all__ = [
     "Ambiguous",
     "Client",

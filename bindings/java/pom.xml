@@ -4,7 +4,7 @@
 
   <groupId>io.kvorum</groupId>
   <artifactId>kvorum</artifactId>
-  <version>0.8.0</version>
+  <version>0.9.0</version>
   <name>kvorum</name>
   <description>The Java client of kvorum, a replicated key-value store, on ZeroMQ</description>
   <licenses>

@@ -30,6 +30,7 @@ RELEASES = {
     "0.6": _Supported(5, formats.STORE_COMPRESSED),
     "0.7": _Supported(5, formats.STORE_COMPRESSED),
     "0.8": _Supported(5, formats.STORE_COMPRESSED),
+    "0.9": _Supported(5, formats.STORE_COMPRESSED),
 }
 """What each release supports, oldest first. 0.2 is missing, because it cannot read what a restore writes."""
 

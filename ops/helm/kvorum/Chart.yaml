@@ -2,5 +2,5 @@ apiVersion: v2
 name: kvorum
 description: A replicated key-value store with etcd's API, whose members replace themselves
 type: application
-version: 0.8.0
-appVersion: "0.8.0"
+version: 0.9.0
+appVersion: "0.9.0"
