@@ -13,9 +13,11 @@ import json
 import os
 from pathlib import Path
 
+from kvorum._shared.filesystem import atomic_write
 from kvorum.ctl import plans
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.undo.importing import ImportPlan, Wanted
+from kvorum.undo.plan_file import refuse_foreign
 from kvorum.undo.results import Conflict
 
 _OVERWRITES = "Repeating the command makes a new plan, which overwrites that change"
@@ -26,14 +28,16 @@ class ConflictRecord:
         self._plan = plan
         self._import = f"{plan.cluster_id:x} {wanted.checksum}"
         self._path = Path(f"{state_file or plans.state_file('import', plan.cluster_id, wanted.keys)}.conflict")
+        if os.path.lexists(self._path):
+            refuse_foreign(os.fspath(self._path))
 
     def save(self, conflict: Conflict) -> str:
         """Record the conflict in the file. Returns a text that tells the user how to go on."""
         record = {"import": self._import, "revision": self._plan.base_revision, "key": conflict.key.hex()}
         try:
             self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            with open(os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
-                json.dump(record, file)
+            with atomic_write(self._path) as file:
+                file.write(json.dumps(record).encode())
         except OSError as error:
             return (
                 f"{_OVERWRITES}, also with --skip-conflicts, because {self._path} cannot be written: {error.strerror}. "

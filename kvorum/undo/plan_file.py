@@ -10,7 +10,6 @@ Private (docs/reference/python.md).
 from __future__ import annotations
 
 import json
-import logging
 import os
 import sqlite3
 import stat
@@ -98,32 +97,36 @@ class InUse(UndoError):
     """Another plan has the state file open."""
 
 
-def _create(path: str) -> None:
-    """Create the file for its owner alone, unless it exists. SQLite gives its journal the same mode."""
-    if not os.path.exists(path):
-        os.close(os.open(path, os.O_CREAT | os.O_RDWR, 0o600))
-        return
+def refuse_foreign(path: str) -> None:
+    """Raise UndoError if the file or symbolic link at `path` belongs to another user. Root is no exception."""
+    with suppress(FileNotFoundError):
+        if os.lstat(path).st_uid != os.geteuid():
+            raise UndoError(f"cannot use the state file {path}: it belongs to another user. Name another file")
+
+
+def _create(path: str) -> os.stat_result:
+    """Create the file for its owner alone, unless it exists, and return its status. Its journal gets the same mode.
+
+    An existing file is not opened here, because closing it would release the locks that this process has on it.
+    """
+    refuse_foreign(f"{path}-journal")
+    try:
+        os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR, 0o600))
+    except FileExistsError:
+        refuse_foreign(path)
     status = os.stat(path)
     if not stat.S_ISREG(status.st_mode):  # a finished undo would remove a device or a pipe
         raise UndoError(f"cannot use the state file {path}: it is not a regular file")
-    if not status.st_size and status.st_mode & 0o077:
-        os.chmod(path, 0o600)  # fails for another user's empty file, which must not receive the values
+    if not status.st_size:
+        _make_private(path)
+    return status
 
 
-def _make_private(path: str) -> bool:
-    """Restrict a state file and its journal to their owner, because values may be secret. Returns whether that worked.
-
-    Only warns if it fails, as for a colleague's plan or on a file system without modes. After a compaction, an
-    unfinished plan can be the only way to finish its undo.
-    """
-    try:
-        for name in (path, f"{os.path.realpath(path)}-journal"):
-            if os.path.exists(name) and os.stat(name).st_mode & 0o077:
-                os.chmod(name, 0o600)
-    except OSError as error:
-        logging.getLogger("kvorum").warning(f"others may read the values in {path}: chmod failed: {error.strerror}")
-        return False
-    return True
+def _make_private(path: str) -> None:
+    """Restrict a state file and its journal to their owner, because values may be secret."""
+    for name in (path, f"{path}-journal"):
+        if os.path.exists(name) and os.stat(name).st_mode & 0o077:
+            os.chmod(name, 0o600)
 
 
 class PlanFile:
@@ -132,31 +135,33 @@ class PlanFile:
     `head` is None until the plan is complete.
 
     Raises:
-      UndoError: the file is in use, is no plan, or cannot be read or written.
+      UndoError: the file is in use, is no plan, belongs to another user, or cannot be read or written.
     """
 
     def __init__(self, path: str | os.PathLike[str] | None) -> None:
-        self.path = "" if path is None else os.path.abspath(path)
+        self.path = "" if path is None else os.path.realpath(path)
         self.head: Head | None = None
         self._saved_head: Head | None = None  # without the changes of record()
-        self._is_shared = False  # it is another user's file, and others may read it
         with self._errors():
-            is_foreign = os.path.exists(self.path) and os.stat(self.path).st_uid != os.geteuid()
-            if self.path:
-                _create(self.path)
+            found = None
+            if path is not None:
+                refuse_foreign(os.fspath(path))
+                found = _create(self.path)
             self._db = sqlite3.connect(self.path, timeout=0, check_same_thread=False)
             try:
+                self._db.executescript("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT;")  # until close()
+                if found and not os.path.samestat(found, os.stat(self.path)):
+                    raise InUse(f"cannot use the state file {self.path}: another undo has just replaced it")
                 self._load()
-                if self.path and not _make_private(self.path):  # only after _load() has shown that the file is a plan
-                    self._is_shared = is_foreign
+                if found:
+                    _make_private(self.path)  # only after _load() has shown that the file is a plan
             except BaseException:
                 self._db.close()
                 raise
 
     def _load(self) -> None:
-        """Lock the file until it is closed, create the tables if it is new, and read the head if there is one."""
+        """Create the tables if the file is new, and read the head if there is one."""
         db = self._db
-        db.executescript("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT;")
         kind = [db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("application_id", "user_version")]
         if kind == [0, 0] and not db.execute("SELECT 1 FROM sqlite_master").fetchall():
             db.executescript(_SCHEMA)
@@ -180,9 +185,7 @@ class PlanFile:
             return self._db.execute(sql, arguments).fetchall()
 
     def clear(self) -> None:
-        """Empty the file for a new plan. Raises UndoError if the new values would go into another user's file."""
-        if self._is_shared:
-            raise UndoError(f"cannot save a new plan in {self.path}: it belongs to another user. Name another file")
+        """Empty the file for a new plan."""
         with self._errors(), self._db:
             for table in ("head", "keys", "contents"):
                 self._db.execute(f"DELETE FROM {table}")
@@ -273,14 +276,17 @@ class PlanFile:
         return number
 
     def close(self, *, remove: bool) -> None:
-        """Close the file. With `remove`, delete it and its journal. Otherwise, first commit an unsaved record()."""
+        """Close the file. With `remove`, delete it and its journal. Otherwise, first commit an unsaved record().
+
+        Both are deleted while the lock is held, so that they cannot be the files of the next undo. After the rollback
+        the journal is not needed, so a crash between the two leaves a whole plan.
+        """
         try:
             if remove and self.path:
                 with self._errors():
                     self._db.rollback()
-                    self._db.execute("PRAGMA locking_mode = NORMAL")
-                    self._db.execute("PRAGMA user_version")  # SQLite deletes its journal with the next read
-                    with suppress(FileNotFoundError):  # a killed process's journal stays until the next write
+                    self._db.execute("PRAGMA journal_mode = OFF")  # or closing would delete the journal by its name
+                    with suppress(FileNotFoundError):
                         os.unlink(f"{self.path}-journal")
                     os.unlink(self.path)
             elif self.path and self.head is not None and self._db.in_transaction:

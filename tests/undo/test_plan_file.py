@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import errno
 import os
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
-from kvorum.undo.plan_file import Head, PlanFile
+from kvorum.undo.plan_file import Head, InUse, PlanFile
 from kvorum.undo.results import UndoError
 
 
@@ -47,21 +46,59 @@ def test_a_saved_plan_that_others_can_read_is_made_private(tmp_path: Path) -> No
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_saved_plan_of_another_owner_is_resumed_but_gets_no_new_values(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("foreign", ["link", "state", "state-journal"])
+@pytest.mark.parametrize("has_plan", [False, True])
+def test_a_file_of_another_user_is_left_as_it_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, foreign: str, has_plan: bool
 ) -> None:
-    saved = tmp_path / "saved"
-    empty = tmp_path / "empty"
-    PlanFile(saved).close(remove=False)
-    empty.touch()
-    for path in (saved, empty):
-        path.chmod(0o660)
-    monkeypatch.setattr(os, "chmod", Mock(side_effect=PermissionError(errno.EPERM, "Operation not permitted")))
-    monkeypatch.setattr(os, "geteuid", lambda: saved.stat().st_uid + 1)
-    file = PlanFile(saved)
-    with pytest.raises(UndoError, match="belongs to another user"):
-        file.clear()
-    file.close(remove=False)
-    assert f"others may read the values in {saved}" in caplog.text
-    with pytest.raises(UndoError, match="not permitted"):
-        PlanFile(empty)
+    if has_plan:
+        PlanFile(tmp_path / "state").close(remove=False)
+    (tmp_path / "link").symlink_to("state")
+    for name in "state", "state-journal":
+        (tmp_path / name).touch()
+    before = {path: (path.read_bytes(), path.stat().st_mode) for path in tmp_path.iterdir()}
+    lstat = os.lstat
+
+    def with_owner(path):
+        status = lstat(path)
+        return Mock(st_mode=status.st_mode, st_uid=status.st_uid + (Path(path).name == foreign))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "lstat", with_owner)
+        with pytest.raises(UndoError, match=f"{foreign}: it belongs to another user"):
+            PlanFile(tmp_path / "link")
+    assert {path: (path.read_bytes(), path.stat().st_mode) for path in tmp_path.iterdir()} == before
+
+
+def test_a_plan_behind_a_link_is_removed(tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to("state")
+    file = PlanFile(tmp_path / "link")
+    file.add([], [(1, b"secret")])
+    file.save(Head(1, "", 1, 2, False, "", True))
+    file.close(remove=True)
+    assert [path.name for path in tmp_path.iterdir()] == ["link"]
+
+
+def test_a_plan_that_is_being_removed_neither_admits_nor_damages_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "state"
+    head = Head(1, "", 1, 2, False, "", True)
+    first = PlanFile(path)
+    first.save(head)
+    unlink = os.unlink
+    following = []
+
+    def unlink_during_another_run(name):
+        with pytest.raises(InUse):
+            PlanFile(path)
+        unlink(name)
+        if not path.exists():
+            following.append(PlanFile(path))
+            following[0].save(head)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "unlink", unlink_during_another_run)
+        first.close(remove=True)
+    assert sorted(one.name for one in tmp_path.iterdir()) == ["state", "state-journal"]
+    following[0].close(remove=True)
