@@ -81,6 +81,11 @@ class Review:
         return self.worker is not None and self.worker.is_alive()
 
     @property
+    def neighbour(self) -> bytes | None:
+        """The first key that the plan changes only because its prefix lacks a slash, or None."""
+        return next(self.keys.neighbours(self.plan._unwritten_keys()), None)
+
+    @property
     def parameters(self) -> dict[str, Any]:
         """The URL parameters that make the same plan again."""
         target = {"change": self.reverted} if self.reverted else {"rev": self.plan.revision}

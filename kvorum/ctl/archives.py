@@ -10,6 +10,7 @@ import click
 
 from kvorum import errors
 from kvorum.core import api
+from kvorum.ctl import advice
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Settings
 from kvorum.recipes.steps import run
@@ -50,9 +51,7 @@ def options(command: F) -> F:
 
 
 def check(archive: str | None, age_identities: Sequence[str], history: str | None) -> None:
-    """Raise Failure if --archive is empty, or is missing although another archive flag is given."""
-    if archive == "":
-        raise Failure(Exit.BAD_ARGS, "--archive cannot be empty")
+    """Raise Failure if --archive is missing although another archive flag is given."""
     if archive is None and (age_identities or history is not None):
         raise Failure(Exit.BAD_ARGS, f"{'--age-identity' if age_identities else '--history'} needs --archive")
 
@@ -74,13 +73,19 @@ class Sources(NamedTuple):
 
 @contextmanager
 def sources(
-    settings: Settings, key: bytes, archive: str | None, age_identities: Sequence[str], history: str | None
+    settings: Settings,
+    key: bytes,
+    archive: str | None,
+    age_identities: Sequence[str],
+    history: str | None,
+    *,
+    needs_present: bool = False,
 ) -> Iterator[Sources]:
     """Connect to the cluster, and open the archive if one is given.
 
     With an archive, the cluster is used only if it is reachable, lets the user read `key`, and is the one that the
-    archive backs up. Otherwise this warns and yields only the archive. The default endpoint can well belong to another
-    cluster, whose revisions mean something else.
+    archive backs up. The default endpoint can well belong to another cluster, whose revisions mean something else.
+    Without the cluster, this warns and yields only the archive, or with `needs_present` raises Failure.
     """
     check(archive, age_identities, history)
     with ExitStack() as stack:
@@ -104,5 +109,12 @@ def sources(
                 yield Sources(client, backup, live)
                 return
             reason = f"the cluster's history is not {'in the archive' if history is None else f'history {history}'}"
+        if needs_present:
+            raise Failure(
+                Exit.ERROR,
+                f"cannot compare with the present keys, because {reason}.\n"
+                "To read only the archive, give --to a revision that it has. This lists them:\n"
+                f"  {advice.command('backup', 'list', '--', archive)}",
+            )
         warn(f"reading only the archive, because {reason}")
         yield Sources(None, backup)

@@ -13,7 +13,6 @@ from kvorum._shared.printable import printable
 from kvorum.core import browse
 from kvorum.core.browse import DiskUsage, Usage
 from kvorum.ctl import go_format
-from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Settings, with_settings
 from kvorum.ctl.paged_output import PagedOutput, to_base64
 from kvorum.ctl.parameter_types import Bytes, Revision
@@ -31,11 +30,6 @@ def _name_json(name: bytes) -> dict[str, object]:
     return {"name": to_base64(name), "text": printable(name)}
 
 
-def _check_separator(separator: bytes) -> None:
-    if not separator:
-        raise Failure(Exit.BAD_ARGS, "--separator cannot be empty")
-
-
 # ---- ls
 
 
@@ -49,7 +43,6 @@ def ls(settings: Settings, prefix: bytes, separator: bytes) -> None:
     A PREFIX without the trailing separator selects the key and the folder of that name or, if neither exists, the names
     that begin with it."""
     out = PagedOutput(settings, "names")
-    _check_separator(separator)
     with settings.connected() as client:
         for page in pages(client.call, browse.list_pages(prefix, separator, None)):
             for name in page.names:
@@ -92,7 +85,6 @@ def du(settings: Settings, prefix: bytes, separator: bytes, limit: int, largest:
     HISTORY   older versions and deleted keys; a compaction frees this space
     """
     out = PagedOutput(settings, "children")
-    _check_separator(separator)
 
     def show(child: Usage) -> None:
         if out.json:

@@ -49,7 +49,7 @@ def edit(settings: Settings, name: bytes) -> None:
         _check_permission(client, before)
         offers_undo = sys.stderr.isatty() and not is_etcd(client.hello())
         copy = _write_copy(before)
-        status = _run_editor(editor, copy)
+        status, was_interrupted = _run_editor(editor, copy)
         value = _read_copy(copy, before.value)
         if value == before.value:
             # The editor has failed without saving. Keep the directory if it has left a file there, such as a swap file.
@@ -59,6 +59,8 @@ def edit(settings: Settings, name: bytes) -> None:
             shutil.rmtree(copy.parent)
             if status:
                 raise Failure(Exit.ERROR, f"the editor ({editor}) exited with {status}, and nothing was changed")
+            if was_interrupted:
+                raise Failure(Exit.INTERRUPTED, "the edit was interrupted, and nothing was changed")
             print("Nothing was changed. (An editor with its own window needs a flag such as --wait.)", file=sys.stderr)
             return
         try:
@@ -124,20 +126,22 @@ def _write_copy(kv: pb.KeyValue) -> Path:
     return copy
 
 
-def _run_editor(editor: str, copy: Path) -> int:
-    """Run the editor on the copy, and return its exit code.
+def _run_editor(editor: str, copy: Path) -> tuple[int, bool]:
+    """Run the editor on the copy. Returns its exit code, and whether SIGINT has arrived meanwhile.
 
     As in git, the shell splits `editor` into words. Ctrl-C goes to the editor, and does not stop kvorumctl.
     """
     command = [editor, str(copy)] if shutil.which(editor) else ["sh", "-c", f'{editor} "$@"', "sh", str(copy)]
-    handler = signal.signal(signal.SIGINT, lambda *_: None)
+    interrupts: list[int] = []
+    handler = signal.signal(signal.SIGINT, lambda number, _: interrupts.append(number))
     try:
-        return subprocess.run(command, check=False).returncode
+        status = subprocess.run(command, check=False).returncode
     except OSError as error:
         shutil.rmtree(copy.parent)
         raise Failure(Exit.IO, f"cannot start the editor ({editor}): {error.strerror}") from None
     finally:
         signal.signal(signal.SIGINT, handler)
+    return status, bool(interrupts)
 
 
 def _read_copy(copy: Path, original: bytes) -> bytes:

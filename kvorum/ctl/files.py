@@ -11,10 +11,10 @@ import click
 from kvorum._shared.bounded_read import read_at_most
 from kvorum._shared.cli import progress, times
 from kvorum._shared.printable import printable
-from kvorum.ctl import advice, plans, prune_check
+from kvorum.ctl import advice, plan_checks, plans
 from kvorum.ctl.errors import Exit, Failure, note, warn
 from kvorum.ctl.import_conflict import ConflictRecord
-from kvorum.ctl.key_selection import SelectingCommand, prefix_words
+from kvorum.ctl.key_selection import SelectingCommand, prefix_words, selection
 from kvorum.ctl.moments import Moment, RevisionOrTime, revision_of
 from kvorum.ctl.options import Command, Settings, is_given, with_settings
 from kvorum.ctl.parameter_types import Bytes
@@ -24,14 +24,16 @@ from kvorum.keyfiles.exporting import Export
 from kvorum.keyfiles.tree import FileError
 from kvorum.keyfiles.writing import FORMATS
 from kvorum.overview.addresses import is_etcd
-from kvorum.recipes.steps import run
-from kvorum.undo import list_leftovers
 from kvorum.undo.importing import ImportPlan, Wanted
 from kvorum.undo.plan_file import PlanFile
 from kvorum.undo.results import Conflict, UndoError
+from kvorum.undo.selection import Selection
 
 DIFFERS = 10
 """The exit code of `import --exit-code` if the file and the cluster differ. The lower codes are errors."""
+
+_OTHER_FORMATS = (".env", ".toml", ".properties")
+"""The suffixes of files that an import refuses. Some of them are valid YAML, which would give other keys."""
 
 _IMPORT = plans.Wording(
     "import",
@@ -74,7 +76,7 @@ def export(
     `import` reads it. Keys and values that are not UTF-8 are written in base64, and marked."""
     if argument is not None and prefix is not None:
         raise click.UsageError("give one prefix. To write a file, redirect the output: > FILE")
-    prefix = argument or prefix or b""
+    prefix = selection(argument, prefix).key
     # -w json and -w yaml also choose the format, unless --format is given.
     if settings.write_out in FORMATS and not is_given("format"):
         format = settings.write_out
@@ -101,7 +103,12 @@ def export(
 @click.argument("file", default="-", metavar="[FILE]")
 @click.option("--prefix", type=Bytes(), help="Put this before each key of the file, such as prod/.")
 @click.option("--prune", is_flag=True, help="Also delete the keys below --prefix that the file lacks.")
-@click.option("--force", is_flag=True, help="With --prune: go on although the file or prefix looks mistaken.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Go on although a --prefix such as prod would change keys outside prod/, a prune would keep none of the "
+    "present keys or has no --prefix, or stored keys would stay inside the file's lists.",
+)
 @click.option("--document", type=click.IntRange(min=1), metavar="N", help="Of several documents, import the Nth.")
 @plans.yes_option
 @plans.dry_run_option
@@ -148,12 +155,10 @@ def import_keys(
     If it needs several transactions, it can be interrupted, and the same command resumes it.
     """
     out = plans.Output(settings)
-    if prune and prefix is None:
-        raise Failure(Exit.BAD_ARGS, "--prune needs --prefix. To prune the whole store, give --prefix ''")
+    if prune and not prefix and not force:
+        raise Failure(Exit.BAD_ARGS, "--prune needs --prefix. To prune the whole store, add --force")
     if exit_code and not dry_run:
         raise Failure(Exit.BAD_ARGS, "--exit-code needs --dry-run")
-    if force and not prune:
-        warn("--force has no effect without --prune")
     if gc.isenabled():  # the collector would walk the file's keys again and again, and they have no cycles
         gc.disable()
         click.get_current_context().call_on_close(gc.enable)
@@ -166,15 +171,12 @@ def import_keys(
         raise Failure(
             Exit.INVALID_INPUT, "the file has only empty maps or lists, so it does not prune. --force prunes anyway"
         )
-    if prune and prefix and prefix[-1:].isalnum():
-        shown = printable(prefix, 100)
-        warn(f'--prune covers every key that starts with "{shown}", not only those below "{shown}/"')
     wanted = Wanted(prefix or b"", content.values, prune, live_leases == "overwrite", frozenset(content.leased))
     with settings.connected() as client, ImportPlan(client) as plan:
         with progress.clock("Planning"):
             plan.prepare(wanted, dry_run=dry_run)
-        if prune and not force:
-            prune_check.refuse_mistake(client, plan, wanted, has_only_lists=content.has_only_lists)
+        if not force:
+            _refuse_mistakes(plan, wanted, content.lists, whole=dry_run)
         # For --exit-code. `withheld` counts the file's keys that stay unwritten because they have a live lease. This
         # comes before skip_changes(), so that the keys that it skips still count as differences.
         differs = plan.remaining or plan.withheld
@@ -182,8 +184,6 @@ def import_keys(
         if skip_conflicts and not restart:
             record.skip_changes()
         _print_plan(out, plan, wanted, whole=dry_run, with_values=with_values)
-        if not prune:
-            _warn_of_leftovers(out, plan, wanted, content.lists, whole=dry_run)
         if dry_run:
             raise click.exceptions.Exit(DIFFERS if exit_code and differs else Exit.OK)
         if plan.remaining and not yes:
@@ -199,6 +199,10 @@ def _read(file: str, prefix: bytes, with_leases: bool, document: int | None, *, 
     Unless `with_excerpts` is set, an error hides the text that it would quote from the file.
     """
     source = "standard input" if file == "-" else file
+    for suffix in _OTHER_FORMATS:
+        if file.lower().endswith(suffix):
+            problem = f"import does not read the {suffix} format. Convert the file to JSON or YAML"
+            raise Failure(Exit.INVALID_INPUT, f"{file}: {problem}")
     try:
         if file != "-":
             with open(file, "rb") as stream:
@@ -222,10 +226,18 @@ def _read(file: str, prefix: bytes, with_leases: bool, document: int | None, *, 
     _note_leases(len(content.leased))
     if content.flagged:
         note(f"Consul's flags of {key_count(content.flagged)} are not imported")
-    first = next(iter(content.values), b"")
-    if prefix[-1:].isalnum() and first[len(prefix) : len(prefix) + 1].isalnum():
-        warn(f'the prefix does not end with a separator, so the first key is "{printable(first, 100)}"')
     return content
+
+
+def _refuse_mistakes(plan: ImportPlan, wanted: Wanted, lists: set[bytes], *, whole: bool) -> None:
+    """Raise Failure if the plan needs --force. `lists` has the key prefix of each of the file's lists."""
+    has_own_slash = wanted.start.startswith(wanted.prefix + b"/")  # as after `export --prefix staging`
+    further_step = ", and remove the slash from the start of the file's keys" if has_own_slash else ""
+    plan_checks.refuse_neighbours(plan, Selection(wanted.prefix), further_step=further_step)
+    if wanted.prune:
+        plan_checks.refuse_total_prune(plan, wanted)
+    else:
+        plan_checks.refuse_mixed_lists(plan, wanted, lists, whole=whole)
 
 
 def _remove_saved_plan(cluster_id: int, wanted: Wanted) -> None:
@@ -246,25 +258,6 @@ def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: b
     place = f' into "{out.text(wanted.prefix)}"' if wanted.prefix else ""
     title = f"Import of {key_count(len(wanted.values))}{place} at revision {plan.base_revision}:"
     plans.print_plan(out, plan, _IMPORT, title, whole=whole, with_values=with_values)
-
-
-def _warn_of_leftovers(out: plans.Output, plan: ImportPlan, wanted: Wanted, lists: set[bytes], *, whole: bool) -> None:
-    """Warn of stored keys inside the file's lists that the file lacks, and that stay because there is no --prune.
-
-    An example is hosts/2 if the file's list `hosts` has only two elements. With `whole`, all such keys are listed.
-    """
-    keys: list[bytes] = []
-    run(plan._client, list_leftovers.find(lists, wanted, keys.append))
-    if not keys:
-        return
-    shown = keys if whole else keys[: plans.SHOWN_KEYS]
-    lines = [f"the file lacks {key_count(len(keys))} inside its lists. They stay, and merge with its elements:"]
-    lines += [f"  {out.text(key)}" for key in shown]
-    if len(shown) < len(keys):
-        lines.append(f"  ... and {len(keys) - len(shown)} more, which --dry-run lists")
-    scope = "the prefix" if wanted.prefix else "a --prefix"
-    lines.append(f"--prune deletes them, and every other key of {scope} that the file lacks.")
-    warn("\n".join(lines))
 
 
 def _apply(

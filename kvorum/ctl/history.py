@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvorum import errors
 from kvorum._shared.cli import times
 from kvorum._shared.time_marks import BACK_MS
 from kvorum.core import browse
@@ -50,13 +49,10 @@ VALUE_BYTES = 100
 def history(
     settings: Settings, one_key: bytes | None, prefix: bytes | None, limit: int, rev: int, full: bool, **archive: Any
 ) -> None:
-    """Lists the puts and deletions of KEY, or of the keys under --prefix, newest first, with their revisions and
-    approximate times. The list ends at the last compaction. For one KEY, --archive continues it, and also works
-    without the cluster."""
-    try:
-        keys = selection(one_key, prefix)
-    except Failure:
-        raise errors.EmptyKey from None
+    """Lists the puts and deletions of KEY, of the keys under --prefix, or else of all keys, newest first, with their
+    revisions and approximate times. The list ends at the last compaction. For one KEY, --archive continues it, and also
+    works without the cluster."""
+    keys = selection(one_key, prefix)
     if not keys.exact:
         if any(archive.values()):
             raise Failure(Exit.BAD_ARGS, "an archive's history is read for one KEY. For a prefix, use `diff --archive`")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.flag_syntax import option_names
 from kvorum.ctl.options import Command
 from kvorum.ctl.parameter_types import Bytes
@@ -16,7 +15,7 @@ key_argument = click.argument("one_key", type=Bytes(), required=False, metavar="
 prefix_option = click.option(
     "--prefix",
     type=Bytes(),
-    help="Instead of one KEY, the keys that start with this text, or with KEY if no text follows. '' selects all keys.",
+    help="Instead of one KEY, the keys that start with this text, or with KEY if no text follows.",
 )
 
 
@@ -39,19 +38,18 @@ class SelectingCommand(Command):
         return super().parse_args(ctx, rest)
 
 
-def selection(key: bytes | None, prefix: bytes | None, *, all_by_default: bool = False) -> Selection:
-    """The keys that KEY and --prefix select. With `all_by_default`, omitting both selects all keys."""
+def selection(key: bytes | None, prefix: bytes | None) -> Selection:
+    """The keys that KEY and --prefix select. Omitting both selects all keys."""
     ctx = click.get_current_context()
-    if all_by_default and key is None and prefix is None and _KEY_IS_PREFIX not in ctx.meta:
-        return Selection(b"")
-    if (key is None) == (prefix is None):
-        raise click.UsageError("give either a KEY or --prefix PREFIX; --prefix '' selects all keys", ctx)
-    try:
-        return Selection(key or prefix or b"", exact=key is not None and _KEY_IS_PREFIX not in ctx.meta)
-    except ValueError as error:
-        raise Failure(Exit.BAD_ARGS, str(error)) from None
+    key_is_prefix = _KEY_IS_PREFIX in ctx.meta
+    # A --prefix without any text, as an unset variable leaves it, must not select all keys.
+    if (key is not None and prefix is not None) or (key is None and key_is_prefix):
+        raise click.UsageError("give either a KEY or --prefix PREFIX", ctx)
+    return Selection(key or prefix or b"", exact=bool(key) and not key_is_prefix)
 
 
 def prefix_words(prefix: bytes) -> list[bytes]:
-    """The words that give this --prefix in a command that is printed for the user."""
+    """The words that give this --prefix in a command that is printed for the user. All keys need none."""
+    if not prefix:
+        return []
     return [b"--prefix=" + prefix] if prefix.startswith(b"-") else [b"--prefix", prefix]

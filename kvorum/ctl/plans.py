@@ -1,7 +1,7 @@
 """What undo and import share at the terminal: they show a plan, ask, apply it, and report.
 
 Values may be secret, and the output of a job goes to its log. So they are shown only to a person, with --diff, or with
--w json.
+-w json on the command line.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ from kvorum._shared.printable import printable
 from kvorum._shared.values.difference import ROWS, difference
 from kvorum.ctl import advice, go_format
 from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.options import Settings
+from kvorum.ctl.key_selection import prefix_words
+from kvorum.ctl.options import Settings, given_flags
 from kvorum.recipes.steps import Deadline, Steps, run
 from kvorum.undo import Change, Conflict, Plan
 from kvorum.undo.plan_file import WRITES
@@ -99,6 +100,17 @@ class Output:
     def record(self, **fields: Any) -> None:
         self.line(json.dumps(fields, separators=(",", ":"), default=lambda raw: base64.b64encode(raw).decode()))
 
+    def change(self, type: str, change: Change, *, with_value: bool) -> None:
+        """Write one key of a plan as JSON.
+
+        The flag -w json asks for the value. A variable such as ETCDCTL_WRITE_OUT, which is set for all commands, does
+        not.
+        """
+        fields = change._asdict()
+        if not with_value and "write_out" not in given_flags(click.get_current_context()):
+            del fields["value"]
+        self.record(type=type, **fields)
+
     def text(self, raw: bytes, limit: int | None = None) -> str:
         if self._hex:
             return go_format.hexed(raw[:limit]) + ("\\..." if raw[:limit] != raw else "")
@@ -148,12 +160,12 @@ def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: 
     """Print the plan's keys and totals, as JSON or as text below `title`.
 
     The text lists SHOWN_KEYS keys of each action, or all with `whole`, and shows values only with `with_values`. JSON
-    always has all keys and their values.
+    always has all keys.
     """
     counts = plan.counts
     if out.json:
         for change in plan.changes():
-            out.record(type="change", **change._asdict())
+            out.change("change", change, with_value=with_values)
         _record_summary(out, plan, "plan", transactions=plan.transactions)
     else:
         out.line(title)
@@ -238,19 +250,21 @@ def _writes(plan: Plan) -> int:
     return sum(counts.get(action, 0) for action in WRITES)
 
 
-def revert_command(revisions: Revisions, keys: Selection, *, has_leases: bool = False) -> str:
+def revert_command(revisions: Revisions, keys: Selection, *, has_leases: bool = False, force: bool = False) -> str:
     """The command that takes back these revisions. `keys` include all that they have written.
 
-    With `has_leases`, the command also writes keys of live leases, which an undo skips by default.
+    With `has_leases`, the command also writes keys of live leases, which an undo skips by default. With `force`, it
+    also writes the neighbours of the prefix.
     """
     words: list[str | bytes] = ["undo", "--revision", _revisions_argument(revisions)]
     if has_leases:
         words += ["--live-leases", "overwrite"]
-    looks_like_flag = keys.key.startswith(b"-")
+    if force:
+        words.append("--force")
     if keys.exact:
-        words += ["--", keys.key] if looks_like_flag else [keys.key]
-    elif keys.key:
-        words += [b"--prefix=" + keys.key] if looks_like_flag else ["--prefix", keys.key]
+        words += ["--", keys.key] if keys.key.startswith(b"-") else [keys.key]
+    else:
+        words += prefix_words(keys.key)
     return advice.command(*words)
 
 
@@ -290,7 +304,9 @@ def revert_of(plan: Plan) -> Revert:
             f"command's change after revision {plan.base_revision}, `undo --revision` takes that back."
         )
     if written := plan.written_revisions:
-        command = revert_command(Revisions.of(written), plan._keys, has_leases=plan._has_written_leased_keys)
+        keys = plan._keys
+        force = any(keys.neighbours(plan._written_keys()))
+        command = revert_command(Revisions.of(written), keys, has_leases=plan._has_written_leased_keys, force=force)
         lines.append(f"To revert {'the other writes' if lines else 'this'}, run:\n  {command}")
     return Revert(command, "\n".join(lines))
 
@@ -419,7 +435,7 @@ def print_result(out: Output, plan: Plan, revert: str, *, with_values: bool, **m
     """
     if out.json:
         for change in _exceptions(plan):
-            out.record(type="exception", **change._asdict())
+            out.change("exception", change, with_value=with_values)
         _record_summary(out, plan, "result", **more)
     # A plan with nothing to write and no conflict gets no result: print_plan() has already said so.
     elif plan.last_revision or "conflict" in plan.counts or plan.transactions:

@@ -16,8 +16,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared.cli import progress, times
 from kvorum._shared.values.difference import LINE_BYTES
 from kvorum.core.interfaces import SyncClient
-from kvorum.ctl import advice, archives, plans, saved_plans
-from kvorum.ctl.errors import Exit, Failure, note, warn
+from kvorum.ctl import advice, archives, plan_checks, plans, saved_plans
+from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, prefix_words, selection
 from kvorum.ctl.moments import Moment, RevisionOrTime, announce
 from kvorum.ctl.options import Settings, with_settings
@@ -50,7 +50,7 @@ _UNDO = plans.Wording(
 @key_argument
 @prefix_option
 @click.option("--from", "first", type=RevisionOrTime(), required=True, help=f"The older revision, or {times.HELP}.")
-@click.option("--to", "last", type=RevisionOrTime(), help="The newer revision or time.  [default: the newest]")
+@click.option("--to", "last", type=RevisionOrTime(), help="The newer revision or time.  [default: the present]")
 @archives.options
 @with_settings
 def diff(
@@ -62,9 +62,9 @@ def diff(
     **archive: Any,
 ) -> None:
     """Lists the keys that were added, changed or deleted between two revisions or times, with their old (-) and new (+)
-    values: one KEY, or those under --prefix. A key has changed if its value or its lease differs.
-    A time before the cluster's first write stands for the empty cluster. Compacted revisions need --archive, with which
-    the command also works without the cluster."""
+    values: one KEY, those under --prefix, or else all keys. A key has changed if its value or its lease differs.
+    A time before the cluster's first write stands for the empty cluster. Compacted revisions need --archive. With
+    --archive and --to, the command also works without the cluster."""
     keys = selection(one_key, prefix)
     out = Output(settings)
     ends = {"--from": first, "--to": last or Moment()}
@@ -72,15 +72,15 @@ def diff(
         _check_revisions(moment.revision)
         if moment.time is not None:
             announce(flag, moment.time)
-    with archives.sources(settings, keys.start, **archive) as found, ExitStack() as stack:
+    needs_present = last is None
+    with archives.sources(settings, keys.start, needs_present=needs_present, **archive) as found, ExitStack() as stack:
         client = cast(SyncClient, found.client)  # the steps that read a backup do not use it
         old, new = sides = [Side(keys, found.backup, stack) for _ in ends]
         warn_once = functools.cache(warn)
         for side, (flag, moment) in zip(sides, ends.items(), strict=True):
             run(client, side.open_cluster(*moment, flag, warn_once) if found.client else side.open_backup(*moment))
         if found.backup or any(moment.time for moment in ends.values()):
-            newest = "" if found.client or last else ", the newest in the archive"
-            print(f"Comparing revision {old.revision} with {new.revision}{newest}", file=sys.stderr, flush=True)
+            print(f"Comparing revision {old.revision} with {new.revision}", file=sys.stderr, flush=True)
         merge = Merge(old.page, new.page)
         is_unchanged = True
         while page := run(client, merge.differences()):
@@ -155,6 +155,11 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
 @plans.dry_run_option
 @plans.diff_option
 @click.option(
+    "--force",
+    is_flag=True,
+    help="Let a --prefix such as prod change keys outside prod/, or put back all keys if no KEY or --prefix is given.",
+)
+@click.option(
     "--ended-leases",
     type=click.Choice(["skip", "detach"]),
     default="skip",
@@ -182,6 +187,7 @@ def undo(
     yes: bool,
     dry_run: bool,
     with_diff: bool,
+    force: bool,
     skip_conflicts: bool,
     **options: Any,
 ) -> None:
@@ -191,7 +197,9 @@ def undo(
     It stops if somebody else changes one of the keys meanwhile. An undo that needs several transactions can be
     interrupted, and the same command resumes it.
     """
-    keys = selection(one_key, prefix, all_by_default=bool(revisions))
+    keys = selection(one_key, prefix)
+    if not (keys.key or revisions or force):
+        raise click.UsageError("give either a KEY or --prefix PREFIX. To put back all keys, add --force")
     out = Output(settings)
     reverted = _read_revisions(revisions) if revisions else None
     if [reverted, options["to_revision"], options["to_time"]].count(None) != 2:
@@ -218,14 +226,13 @@ def undo(
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         with plan, interruptible:
-            if reverted and plan._selects_nothing:
-                raise _nothing_selected(out, keys, reverted)
+            if plan._selects_nothing:
+                raise _nothing_selected(out, keys, reverted, plan.revision)
+            if not force:
+                plan_checks.refuse_neighbours(plan, keys)
             _print_plan(out, plan, keys, reverted, whole=dry_run, with_values=with_values)
             if not any(plan.counts.values()):
                 _mention_prefix(out, keys)
-            # A plan for a prefix has a row even for an unchanged key, so without rows the prefix has no keys at all.
-            if not (reverted or keys.exact or plan._file.count("1")):
-                note(f'no key starts with "{out.text(keys.key)}", now or at revision {plan.revision}')
             if dry_run:
                 return
             if not skip_conflicts:
@@ -253,16 +260,22 @@ def _read_revisions(arguments: tuple[str, ...]) -> Revisions:
         raise Failure(Exit.BAD_ARGS, f"--revision: {error}") from None
 
 
-def _nothing_selected(out: Output, keys: Selection, reverted: Revisions) -> Failure:
-    """The error for revisions that have written none of the keys."""
-    problem = f"nothing was changed: {_name_revisions(reverted)} wrote no key"
+def _nothing_selected(out: Output, keys: Selection, reverted: Revisions | None, revision: int) -> Failure:
+    """The error for an undo that selects no key: `reverted` wrote none, or none exists now or at `revision`."""
+    subject = "no key"
     if keys.exact:
-        problem += f' "{out.text(keys.key)}". For all keys that start with this text, add --prefix'
+        subject += f' "{out.text(keys.key)}"'
     elif keys.key:
-        problem += f' that starts with "{out.text(keys.key)}"'
+        subject += f' that starts with "{out.text(keys.key)}"'
+    if reverted:
+        problem = f"{_name_revisions(reverted)} wrote {subject}"
+    else:
+        problem = f"there is {subject}, now or at revision {revision}"
+    if keys.exact:
+        problem += ". For all keys that start with this text, add --prefix"
     selected: Sequence[str | bytes] = ["--", keys.key] if keys.exact else prefix_words(keys.key)
     history = advice.command("history", *selected)
-    return Failure(Exit.ERROR, f"{problem}. This lists the revisions that did:\n  {history}")
+    return Failure(Exit.ERROR, f"nothing was changed: {problem}. This lists the writes of the selection:\n  {history}")
 
 
 def _refuse_known_conflicts(plan: Plan) -> None:
@@ -292,6 +305,8 @@ def _print_plan(
     source = f", read from {plan.source}" if plan.source else ""
     title = "Resuming the undo" if plan.resumed else "Undo"
     subject = f'the key "{out.text(keys.key)}"' if keys.exact else f'"{out.text(keys.key)}"'
+    if not keys.key:
+        subject = "all keys"
     if reverted:
         place = f" for {subject}" if keys.key else ""
         title += f" of {_name_revisions(reverted)}{place}, at revision {plan.base_revision}{source}:"

@@ -106,12 +106,24 @@ def lists_keys(root: Items) -> bool:
 
 
 def consul_entries(root: Items) -> Iterator[Entry]:
+    """Yield the keys in a list for `consul kv import`. Its values are in base64, and "flags" is optional."""
     for item in root.items:
         fields = _fields(item)
         if _is_absent(fields.get("key")) or "value" not in fields:
             raise FileError(item.line, "the file must be a map from keys to values, or a list from `consul kv export`")
-        if "flags" not in fields:  # a hand-written list would have plain values, and some of them look like base64
-            raise FileError(item.line, '`consul kv export` also writes "flags". For plain values, write a map')
+        if "flags" not in fields and not _suits_consul(fields):
+            problem = 'an element of a list for Consul has "key", and "value" in base64 and in quotes'
+            raise FileError(item.line, f"{problem}. For plain values, write a map")
         key = _text(fields, "key", "").encode(errors="surrogatepass")
         value = _bytes(fields, "value")
         yield Entry(item.line, key, value, has_flags=_text(fields, "flags", "0") != "0")
+
+
+def _suits_consul(fields: dict[str | bytes, Node]) -> bool:
+    """Whether an element without "flags" has only Consul's fields, and its value in quotes, as JSON has it.
+
+    Other lists have plain values, and some of those are valid base64, such as `value: test`.
+    """
+    value = fields["value"]
+    is_plain = isinstance(value, Scalar) and value.is_unquoted and not value.is_null
+    return not is_plain and fields.keys() <= {"key", "value", "namespace", "partition"}

@@ -30,11 +30,6 @@ class Content(NamedTuple):
 
     An example is `{"data": {}}`, which a generator writes when it has found nothing.
     """
-    has_only_lists: bool
-    """Whether all the file's values are inside lists, apart from empty collections.
-
-    Examples are `{"errors": ["permission denied"]}` and a dump of an unknown format.
-    """
     lists: set[bytes]
     """The key prefix of each outermost list, such as hosts/ for hosts/0 and hosts/1. Empty lists are included."""
 
@@ -54,11 +49,9 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
     flagged = 0
     size = 0
     has_only_empty_collections = True
-    has_only_lists = True
     root, warnings = _parse(_decode(raw), document)
     for entry in _entries(root):
         has_only_empty_collections &= entry.is_empty_collection
-        has_only_lists &= entry.list_prefix is not None or entry.is_empty_collection
         if entry.list_prefix is not None:
             lists.add(prefix + entry.list_prefix)
         key = prefix + entry.key
@@ -77,7 +70,7 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
             values[key] = entry.value
     del root  # sorting needs its memory
     ordered = {key: values[key] for key in sorted(values)}
-    return Content(ordered, leased, flagged, warnings, has_only_empty_collections, has_only_lists, lists)
+    return Content(ordered, leased, flagged, warnings, has_only_empty_collections, lists)
 
 
 def _decode(raw: bytes) -> str:

@@ -1,6 +1,7 @@
 """Finds valid YAML that does not mean what it appears to, such as `password: &Xy7z`, whose value is empty.
 
-What can only be a mistake is refused. What may be intended keeps YAML's meaning, and gets a warning. Pure.
+Text that would be lost or misread is refused. Two things are common in sound files, so they keep YAML's meaning and get
+a warning: an unused anchor before a value, and a character like a space in the middle of a text. Pure.
 """
 
 from __future__ import annotations
@@ -19,13 +20,20 @@ FALSE_SPACE = re.compile(_SPACE)
 """Matches the characters that look like a space or like nothing, but that YAML treats as letters."""
 _AT_EDGE = re.compile(f"^{_SPACE}|{_SPACE}$")
 _AS_SEPARATOR = re.compile(rf"^(?:-|\S+:){_SPACE}")
-_BESIDE_SYNTAX = re.compile(f"{_AT_EDGE.pattern}|:{_SPACE}| -{_SPACE}|{_SPACE}#")
+_BEFORE_COMMENT = re.compile(f"{_SPACE}#")
+_AFTER_SYNTAX = re.compile(f":{_SPACE}| -{_SPACE}")
+_ATTACHED_COMMENT = re.compile(r"[ \t]*#++\S")
 _QUOTE = "If it is part of the text, quote that"
+_FOR_EMPTY = 'For an empty value, write ""'
 
 
 def false_space_advice(character: str) -> str:
     name = unicodedata.name(character).lower()
     return f"U+{ord(character):04X} ({name}) is not a space in YAML: replace or delete it. {_QUOTE}"
+
+
+def _mistake(event: Any, problem: str) -> FileError:
+    return FileError(event.start_mark.line + 1, problem)
 
 
 class Pitfalls:
@@ -44,14 +52,15 @@ class Pitfalls:
         """
         if event.style:  # a quoted string or a block
             if event.style in "|>" and not event.value:
-                self._warn(event, f"{event.style} begins a block without lines, so the value is empty. {_QUOTE}")
+                problem = f"{event.style} begins a block without lines, so the value is empty"
+                raise _mistake(event, f"{problem}. {_QUOTE}. {_FOR_EMPTY}")
             return
         if event.anchor:
             self._unused_anchors.setdefault(event.anchor, []).append(event)
         if event.tag == "!":
-            self._report(event, f"YAML reads ! as a tag, and drops it. {_QUOTE}", is_mistake=not event.value)
-        if not event.value and re.match(r"[ \t]*#[^\s#]", self._after(event.end_mark)):
-            self._warn(event, f"# begins a comment, so the value is empty. {_QUOTE}")
+            raise _mistake(event, f"YAML reads ! as a tag, and drops it. {_QUOTE}")
+        if not event.value and _ATTACHED_COMMENT.match(self._after(event.end_mark)):
+            raise _mistake(event, f"# begins a comment, so the value is empty. {_QUOTE}. {_FOR_EMPTY}")
         if not event.value.isascii():
             self._check_spaces(event, is_key)
 
@@ -66,7 +75,7 @@ class Pitfalls:
             raise FileError(key.start_mark.line + 1, f"{problem}. {advice}", repr(name[:100]))
 
     def check_merges(self, node: Map, merges: list[Map]) -> None:
-        """Warn if several merge keys (`<<`) of a map supply the same key: parsers disagree on which takes precedence.
+        """Refuse several merge keys (`<<`) of a map that supply the same key: parsers disagree on which one counts.
 
         `node` has the map's own pairs, and `merges` has one map for each `<<`.
         """
@@ -75,8 +84,8 @@ class Pitfalls:
         for merge in merges:
             names = {key.text for key, _ in merge.pairs} - own
             if names & inherited:
-                problem = "an earlier << has some of the same keys, and takes precedence. Write `<<: [*first, *second]`"
-                self._warnings.append((merge.line, problem))
+                advice = "Write `<<: [*first, *second]`, where the first takes precedence"
+                raise FileError(merge.line, f"an earlier << has some of the same keys. {advice}")
             inherited |= names
 
     def note_alias(self, anchor: str) -> None:
@@ -98,8 +107,8 @@ class Pitfalls:
     def _check_spaces(self, event: Any, is_key: bool) -> None:
         """Report a character in an unquoted scalar that looks like a space, such as U+00A0, but is text in YAML.
 
-        It is an error at the edge of a key, or after the "-" or "key:" that begins a line. It gets a warning elsewhere
-        in a key, at the edge of a value, or beside YAML's punctuation.
+        It is an error at the edge of a key or a value, before a #, or after the "-" or "key:" that begins a line. It
+        gets a warning elsewhere in a key, or after YAML's other punctuation.
         """
         space = FALSE_SPACE.search(event.value)
         if space is None:
@@ -108,16 +117,13 @@ class Pitfalls:
         begins_line = not self._lines[mark.line][: mark.column].strip(" -")
         # With a real space, "- x" or "key: x" would be a list element or a pair. With this character it is plain text.
         hides_level = begins_line and _AS_SEPARATOR.match(event.value)
-        is_mistake = bool(hides_level or (is_key and _AT_EDGE.search(event.value)))
-        if is_mistake or is_key or _BESIDE_SYNTAX.search(event.value):
+        is_mistake = bool(hides_level or _AT_EDGE.search(event.value) or _BEFORE_COMMENT.search(event.value))
+        if is_mistake or is_key or _AFTER_SYNTAX.search(event.value):
             self._report(event, false_space_advice(space[0]), is_mistake=is_mistake)
 
     def _report(self, event: Any, problem: str, *, is_mistake: bool) -> None:
         if is_mistake:
-            raise FileError(event.start_mark.line + 1, problem)
-        self._warn(event, problem)
-
-    def _warn(self, event: Any, problem: str) -> None:
+            raise _mistake(event, problem)
         self._warnings.append((event.start_mark.line + 1, problem))
 
     def _after(self, mark: Any) -> str:

@@ -144,7 +144,7 @@ class BasePlan:
         self._finished = False
         self._closed = False
         self._is_partial = False  # the user may not read all selected keys
-        self._selects_nothing = False  # the reverted revisions have written none of the keys
+        self._selects_nothing = False  # the reverted revisions wrote none of the keys, or none exists then or now
         self.resumed = False
         """Whether the plan comes from the state file of an earlier run."""
         self.transactions = 0
@@ -176,6 +176,7 @@ class BasePlan:
                     planning.warn("the plan covers only the keys that the user may read")
             else:
                 yield from planning.make(file, target, revision, request_bytes, use_backup=use_backup)
+                self._selects_nothing = next(file.rows(), None) is None  # an unchanged key has a row too
             yield from self._find_limits(self._guarded.start, request_bytes)
             # A resumed plan of release 0.2.0 does not skip the keys of live leases yet.
             if self._head.overwrite_live is None and not target.overwrite_live:
@@ -279,6 +280,12 @@ class BasePlan:
     def _keys(self) -> Selection:
         """A selection that includes every key of the plan."""
         return Selection.decode(self._head.prefix)
+
+    def _unwritten_keys(self) -> Iterator[bytes]:
+        return (row.key for row in self._file.unwritten())
+
+    def _written_keys(self) -> Iterator[bytes]:
+        return (row.key for row in self._file.rows("done"))
 
     @property
     def _has_written_leased_keys(self) -> bool:

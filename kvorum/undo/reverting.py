@@ -48,9 +48,11 @@ The watch is then started again, with twice the time.
 def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_max: int) -> Steps[bool]:
     """Replace the content of `file` with a plan that takes back the revisions `target.reverted`.
 
-    `parts` are the parts of the target's keys that the user may read. Returns whether the revisions may have
-    written a key in them. The net change of each key is collected first: from the backup for compacted revisions, and
-    from a watch for the others. Then it is compared with the present key.
+    `parts` are the parts of the target's keys that the user may read. The net change of each key is collected first:
+    from the backup for compacted revisions, and from a watch for the others. Then it is compared with the present key.
+
+    Returns whether the revisions have written a key in `parts`. A backup does not show a key that a run of them has
+    created and deleted again.
     """
     chosen = target.reverted
     assert chosen is not None
@@ -76,8 +78,7 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
             except errors.Compacted:
                 continue
             planner.save()
-            # The states before and after a run of revisions do not show a key that it has created and deleted.
-            return net_changes.has_writes or any(first < last for first, last in archived)
+            return net_changes.has_writes
     raise UndoError("the cluster compacts its history faster than the revisions can be read")
 
 

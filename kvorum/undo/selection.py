@@ -5,6 +5,7 @@ Private (docs/reference/python.md).
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from kvorum import txn
@@ -33,6 +34,18 @@ class Selection:
     @property
     def start(self) -> bytes:
         return self.range[0]
+
+    def neighbours(self, selected: Iterable[bytes]) -> Iterator[bytes]:
+        """Those of the `selected` keys that only a missing slash has selected, as the prefix prod selects products/1.
+
+        The keys prod and prod/url are no neighbours. A prefix that ends with a separator has none. A separator is any
+        ASCII character other than a letter or a digit.
+        """
+        last = self.key[-1:]
+        if self.exact or (last.isascii() and not last.isalnum()):
+            return iter(())
+        folder = self.key + b"/"
+        return (key for key in selected if key != self.key and not key.startswith(folder))
 
     def encode(self) -> str:
         """The selection as a text for a state file: the key in hexadecimal, after "key:" if it is exact.

@@ -137,7 +137,7 @@ def test_it_works(run: Run, line: str, out: str) -> None:
         ("import --prefix --endpoints=127.0.0.1:1 -y", "--prefix needs a value"),
         ("undo a --to-revision 1 --state-file --dry-run -y", "--state-file needs a value"),
         ("undo a --to-revision 1 --password --dry-run -y", "--password needs a value"),
-        ("undo --revision 2 --prefix -y", "'' selects all keys"),
+        ("undo --revision 2 --prefix -y", "either a KEY or --prefix"),
         ("get a -w yaml", "unsupported output format"),
         ("downgrade cancel -w fields", "not supported as output format"),
         ("lock --tll=5 name", "No such option '--tll=5'"),

@@ -78,6 +78,11 @@ def test_a_value_is_the_text_as_typed_however_the_file_is_saved(text, encoding):
             {"a/": "", "a/b": "1"},
         ),
         (HEADER + ',"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"Yg=="}],"count":2}', {"a": "1", "b": ""}),
+        (
+            '[{"key": "shop/port", "value": "ODA4MA=="}, {"key": "shop/", "value": null}]',
+            {"shop/": "", "shop/port": "8080"},
+        ),
+        ("a: '#Xy7z9'\nb: \"\" #none\nc: ## none\nd: #x\n  e: 1 #y", {"a": "#Xy7z9", "b": "", "c": "", "d/e": "1"}),
         (HEADER + "}", {}),
         ("{}", {}),
         ("// Nothing yet\n{}", {}),
@@ -110,13 +115,8 @@ def test_only_a_string_is_base64(form):
     ("line", "key", "value", "warning"),
     [
         ("a: &me too", "a", "too", "anchor"),
-        ("a: ! grep x", "a", "grep x", "tag"),
-        ("a: #ff0000", "a", "", "comment"),
-        ("a: >", "a", "", "block"),
-        ("a: 1\xa0", "a", "1\xa0", "U+00A0"),
-        ("a: 1\xa0# one", "a", "1\xa0# one", "U+00A0"),
+        ("a: b:\xa01", "a", "b:\xa01", "U+00A0"),
         ("a\u200bb: 1", "a\u200bb", "1", "U+200B"),
-        ("a: {<<: {b: 1}, <<: {b: 2}}", "a/b", "1", "an earlier <<"),
     ],
 )
 def test_a_doubtful_line_keeps_its_meaning_with_a_warning(line, key, value, warning):
@@ -159,8 +159,8 @@ def test_reading_allocates_for_the_file_and_not_for_the_limit(tmp_path, limit):
 
 def test_what_a_dump_loses_is_counted():
     dump = HEADER + ',"kvs":[{"key":"YQ==","value":"MQ==","lease":7}],"count":1}'
-    assert read(dump) == ({}, [b"a"], 0, [], False, False, set())
-    assert read(dump, with_leases=True) == ({b"a": b"1"}, [], 0, [], False, False, set())
+    assert read(dump) == ({}, [b"a"], 0, [], False, set())
+    assert read(dump, with_leases=True) == ({b"a": b"1"}, [], 0, [], False, set())
     assert read('[{"key": "a", "flags": 42, "value": ""}]').flagged == 1
 
 
@@ -189,6 +189,15 @@ def test_what_a_dump_loses_is_counted():
         ("a: 1\npassword: &Xy7z\n", "line 2: .* anchor.* quote"),
         ("password: &Xy?7z\n", "line 1: .* anchor"),
         ("a: !\n", "line 1: .* tag"),
+        ("a: ! grep x\n", "line 1: .* tag"),
+        ("a: 1\npassword: #Xy7z9\n", "line 2: # begins a comment.* quote"),
+        ("password: ##Xy7z9\n", "line 1: # begins a comment"),
+        ("colors:\n  - #fff\n", "line 2: # begins a comment"),
+        ("password: >\n", "line 1: > begins a block"),
+        ("password: |2\nb: 1\n", "line 1: . begins a block"),
+        ("a: 1\xa0\n", "line 1: .*no-break space"),
+        ("a: 1\xa0# one\n", "line 1: .*no-break space"),
+        ("a: {<<: {b: 1}, <<: {b: 2}}", "line 1: an earlier <<"),
         ("a:\n\xa0\xa0b: 1\n", "line 2: .*no-break space"),
         ("a:\n  b:\xa01\n", "line 2: .*no-break space"),
         ("a:\n  -\xa01\n", "line 2: .*no-break space"),
@@ -205,7 +214,9 @@ def test_what_a_dump_loses_is_counted():
         ("a: &x\n  b: *x\n", "line 2: .* no finished anchor"),
         ("a: 1\nb: \x1b\n", "line 2: YAML cannot have"),
         ("A=1\nB=2\n", "line 1: the file must be a map"),
-        ("- key: a\n  value: test\n", 'line 1: .* "flags"'),
+        ("- key: a\n  value: test\n", "line 1: .* For plain values, write a map"),
+        ('[{"key": "tier", "operator": "Equal", "value": "prod"}]', "For plain values, write a map"),
+        ('[{"key": "host", "value": "db-1"}]', "not base64"),
         (b"a: 1\nb: caf\xe9\n", "line 2: .* save the file as UTF-8"),
         ("a: 1\nb: 2".encode("utf-16")[:-1], "line 2: the file ends within a character"),
         (HEADER + ',"kvs":[{"key":"YQ==","value":"MQ=="}],"more":true,"count":2}', "--limit"),

@@ -156,7 +156,7 @@ def test_only_revisions_that_wrote_no_selected_key_select_nothing(is_compacted: 
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
-def test_revisions_that_created_and_deleted_a_key_select_it(is_compacted: bool) -> None:
+def test_only_the_history_shows_a_key_that_the_revisions_created_and_deleted(is_compacted: bool) -> None:
     world = World()
     world.put(b"b")
     created = world.put(b"a")
@@ -164,7 +164,7 @@ def test_revisions_that_created_and_deleted_a_key_select_it(is_compacted: bool) 
     if is_compacted:
         world.store.compact(world.put(b"c"))
     with world.revert([created, created + 1], prefix=b"a", backup=Copy(world)) as plan:
-        assert (plan.counts, plan._selects_nothing) == ({}, False)
+        assert (plan.counts, plan._selects_nothing) == ({}, is_compacted)
 
 
 def test_a_resumed_plan_counts_only_the_writes_that_are_still_there(tmp_path) -> None:

@@ -1,4 +1,4 @@
-"""A diff or an undo of exactly one key."""
+"""A diff or an undo of exactly one key, and the neighbours of a prefix."""
 
 from __future__ import annotations
 
@@ -64,3 +64,18 @@ def test_a_key_and_a_prefix_do_not_resume_each_other(exact: bool, stored: str, t
 def test_a_prefix_keeps_the_file_name_of_0_4_0_and_a_key_has_another() -> None:
     names = [state_file("undo", 1, Selection(b"a", exact)).name for exact in (False, True)]
     assert names == ["undo-1-ca978112ca1bbdca.db", "undo-1-key-ca978112ca1bbdca.db"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "neighbours"),
+    [
+        (Selection(b"prod"), [b"prod-eu/a", b"prod.a", b"products/1"]),
+        (Selection(b"user/1"), [b"user/10"]),
+        (Selection("café".encode()), ["cafés".encode()]),
+        (Selection(b"prod", exact=True), []),
+        *((Selection(prefix), []) for prefix in (b"", b"prod/", b"prod.", b"prod-", b"products")),
+    ],
+)
+def test_only_a_prefix_without_a_separator_has_neighbours(keys: Selection, neighbours: list[bytes]) -> None:
+    stored = ["cafés".encode(), *b"prod prod-eu/a prod.a prod/a products/1 user/1 user/10".split()]
+    assert list(keys.neighbours(key for key in stored if key.startswith(keys.key))) == neighbours

@@ -88,7 +88,7 @@ def test_a_copy_has_the_same_bytes_and_a_second_import_writes_nothing(endpoint, 
         for key, value in values.items():
             pipeline.put(b"from/" + key, value)
     lease = client.lease_grant(600).ID
-    for key, its_lease in ("from/leased", lease), ("to/leased", lease), ("to/extra", 0), ("to0", 0):
+    for key, its_lease in ("from/leased", lease), ("to/leased", lease), ("to/", 0), ("to/extra", 0), ("to0", 0):
         revision = client.put(key, "x", its_lease).header.revision
     client.delete_prefix("from/")
 
@@ -257,6 +257,13 @@ def test_an_edit_can_be_stored_after_the_lease_has_ended(endpoint, client, monke
 
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+@pytest.mark.parametrize(("editor", "code", "value"), [("true", 5, None), ("echo new >", 0, b"new")])
+def test_an_interrupted_edit_succeeds_only_if_it_is_saved(endpoint, client, monkeypatch, editor, code, value):
+    monkeypatch.setenv("EDITOR", f"kill -INT $PPID; {editor}")
+    assert (ctl(endpoint, "edit key").code, client.get("key")[0]) == (code, value)
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
 def test_the_recovery_file_of_a_crashed_editor_is_kept(endpoint, monkeypatch, state_home):
     monkeypatch.setenv("EDITOR", 'edit() { echo mine > "$1.save"; false; }; edit')
     printed = ctl(endpoint, "edit crashed")
@@ -266,63 +273,48 @@ def test_the_recovery_file_of_a_crashed_editor_is_kept(endpoint, monkeypatch, st
 
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
-def test_a_prune_without_a_separator_warns(endpoint):
-    assert "not only those below" in ctl(endpoint, "import --prefix prod --prune --dry-run", '{"/a": 1}').err
-    assert ctl(endpoint, "import --prefix prod/ --prune --dry-run", '{"a": 1}').err == ""
-
-
-@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
 @pytest.mark.parametrize(
-    ("prefix", "key", "meant"),
+    ("options", "file", "problem"),
     [
-        ("prod", "url", "import --prefix prod/ --prune"),
-        ("", "url", "import --prefix prod/ --prune"),
-        ("", "/url", "import --prefix prod"),
-        ("prod/", "/url", "import --prefix prod"),
-        ("prod/", "prod/url", "import --prefix ''"),
-        ("prod/", "staging/url", "import --prefix prod/ --prune"),
-        ("app", "size", "import --prefix app. --prune"),
-        ("new/", "url", None),
-        ("prod/", "url", None),
-        ("prod/", "only", None),
-        ("prod/", "rl", None),
-        ("prod/", "host", None),
-        ("prod/", "db/url", None),
-        ("app", ".size", None),
-        ("", "prod/url", None),
+        ("--prefix prod --prune", "/url: new", 'outside "prod/", such as "products/1"'),
+        ("--prefix prod", "url: new", 'outside "prod/", such as "produrl"'),
+        ("--prefix prod/ --prune", "404: Not Found", "none of the present keys"),
+        ("--prefix prod/ --prune", '{"errors": [{"message": "Bad credentials"}], "data": null}', "none of the present"),
+        ("--prefix prod/ --prune", "prod/url: new", "none of the present keys"),
+        ("--prune", "prod/url: new", "--prune needs --prefix"),
+        ("--prefix prod", "/url: new", None),
+        ("--prefix staging --prune", "/url: new", None),
+        ("--prefix app. --prune", "size: new", None),
+        ("--prefix new/ --prune", "url: new", None),
+        ("--prefix prod/ --prune", "url: old", None),
+        ("", "{prod/url: new, products/1: new}", None),
     ],
 )
-def test_only_a_mistaken_prefix_needs_force_to_prune(endpoint, client, prefix, key, meant):
-    keys = b"app.size", b"prod/db_host", b"prod/url", b"products/1", b"staging/only", b"staging/url"
+def test_a_suspect_plan_needs_force_and_its_revert_works_as_printed(endpoint, client, options, file, problem):
+    keys = b"app.color", b"app.size", b"prod/host", b"prod/url", b"products/1", b"staging/host", b"staging/url"
     client.transaction(success=[txn.put(one, "old") for one in keys])
-    line = f"import --prefix '{prefix}' --prune -y"
-    printed = ctl(endpoint, line, f"{key}: new")
-    if meant:
-        assert (printed.code, stored(client, b"")) == (128, dict.fromkeys(keys, b"old"))
-        assert f" {meant}\n" in printed.err
-        printed = ctl(endpoint, f"{line} --force", f"{key}: new")
-    assert (printed.code, stored(client, prefix.encode())) == (0, {key.encode(): b"new"})
+    client.put("prod/worker", "old", client.lease_grant(600).ID)
+    before = stored(client, b"")
+    if problem:
+        for mode in "--dry-run", "--yes":
+            printed = ctl(endpoint, f"import {options} {mode}", file)
+            assert (printed.code, problem in printed.err, stored(client, b"")) == (128, True, before)
+        options += " --force"
+    printed = ctl(endpoint, f"import {options} --yes", file)
+    assert (printed.code, printed.err, stored(client, b"") != before) == (0, "", True)
+    assert kvorumctl(endpoint, *shlex.split(printed.out.splitlines()[-1])[2:], "--yes").code == 0
+    assert stored(client, b"") == before
 
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
-@pytest.mark.parametrize(
-    ("file", "is_refused"),
-    [
-        ('[{"name": "a", "value": "1"}]', True),
-        ('{"errors": ["permission denied"], "data": {}}', True),
-        ("hosts: [new]", False),
-        ("ports: [80]\nname: web", False),
-    ],
-)
-def test_lists_that_match_nothing_need_force_to_prune(endpoint, client, file, is_refused):
-    client.transaction(success=[txn.put(f"p/hosts/{n}", "old") for n in (0, 1)])
-    line = "import --prefix p/ --prune -y"
-    if is_refused:
-        assert ctl(endpoint, line, file).code == 3
-        assert stored(client, b"p/") == {b"hosts/0": b"old", b"hosts/1": b"old"}
-        line += " --force"
-    assert ctl(endpoint, line, file).code == 0
-    assert b"hosts/1" not in stored(client, b"p/")
+@pytest.mark.parametrize("name", [".env", "prod.env", "app.toml", "APP.PROPERTIES"])
+def test_another_format_is_refused_by_its_suffix(endpoint, client, tmp_path, name):
+    for file in name, f"{name}.yaml":
+        (tmp_path / file).write_text("BANNER=Note: closed\n")
+    printed = ctl(endpoint, f"import {tmp_path / name} --yes")
+    assert (printed.code, stored(client, b"")) == (3, {})
+    assert f"does not read the .{name.rpartition('.')[2].lower()} format" in printed.err
+    assert ctl(endpoint, f"import {tmp_path / name}.yaml --yes").code == 0
 
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
@@ -418,10 +410,9 @@ def test_a_raised_request_limit_of_etcd_is_used(tmp_path):
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
 def test_a_document_is_chosen_and_a_doubtful_line_is_reported(endpoint, client):
-    file = "a: 1\n---\ncolor: #fff"
-    assert "line 3: # begins a comment" in ctl(endpoint, "import --prefix p/ --document 2 -y", file).err
-    assert stored(client, b"p/") == {b"color": b""}
-    assert "--prefix p/ --prune --document=2\n" in ctl(endpoint, "import --prefix p --prune --document 2", file).err
+    file = "a: 1\n---\ncolor: &unused red"
+    assert "line 3: YAML reads the word after &" in ctl(endpoint, "import --prefix p/ --document 2 -y", file).err
+    assert stored(client, b"p/") == {b"color": b"red"}
 
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
@@ -431,14 +422,16 @@ def test_empty_collections_need_force_to_prune(endpoint, client, file):
     line = "import --prefix p/ --prune -y"
     assert (ctl(endpoint, line, file).code, stored(client, b"p/")) == (3, {b"a": b"1"})
     assert (ctl(endpoint, f"{line} --force", file).code, stored(client, b"p/")) == (0, {b"data": b""})
-    assert ctl(endpoint, line, "{tls: {}, b: ''}").code == 0
+    assert ctl(endpoint, line, "{data: {}, b: ''}").code == 0
 
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
-@pytest.mark.parametrize("line", ["export --prefix", "export --prefix --format json", "export '' --prefix"])
-def test_an_export_with_a_bare_prefix_has_all_keys(endpoint, client, line):
+def test_a_bare_prefix_needs_an_argument(endpoint, client):
     client.put("p/a", "1")
-    assert json.loads(ctl(endpoint, line).out) == {"p/a": "1"}
+    for line in "export --prefix", "export --prefix --format json", "history --prefix", "diff --prefix --from 1":
+        assert ctl(endpoint, line)[:2] == (1, "")
+    assert json.loads(ctl(endpoint, "export p/ --prefix").out) == {"a": "1"}
+    assert " p/a = 1" in ctl(endpoint, "history --limit 1").out
 
 
 def test_a_command_of_etcdctl_takes_any_word_as_a_value(cluster):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
+import json
 import os
 import pty
 import shlex
@@ -181,8 +183,31 @@ def test_revisions_that_wrote_no_selected_key_fail_and_a_repetition_succeeds(ctl
         assert ctl("history " + err.rpartition(" history ")[2]).code == 0
     assert [ctl(f"undo --revision {revision} --prefix app/ --yes")[::2] for _ in range(2)] == [(0, "")] * 2
     assert ctl(f"undo --revision {revision}-{revision + 1} --prefix app/ --yes").code == 0, "they cancel each other"
-    assert 'no key starts with "ap/"' in ctl(f"undo --to-revision {revision} --prefix ap/ --yes").err
     assert list(state_home.iterdir()) == []
+
+
+def test_an_undo_to_a_moment_fails_only_if_it_selects_no_key(ctl, client, state_home):
+    revision = client.put("app/key", "v").header.revision
+    for moment in f"--to-revision {revision}", "--to-time now":
+        for keys in ("--prefix ap/", "app/", "--prefix ap/ --dry-run", "--prefix ap/ -w json"):
+            code, out, err = ctl(f"undo {moment} {keys} --yes")
+            assert (code, out, "there is no key" in err) == (1, "", True)
+    assert [ctl(f"undo --to-revision {revision} {keys} --yes").code for keys in ("--prefix app/", "app/key")] == [0, 0]
+    assert list(state_home.iterdir()) == []
+
+
+@pytest.mark.parametrize("variable", ["ETCDCTL_WRITE_OUT", "KVORUMCTL_WRITE_OUT"])
+@pytest.mark.parametrize("command", ["import", "undo"])
+def test_a_format_from_the_environment_reveals_no_value(ctl, client, monkeypatch, command, variable):
+    lease = client.lease_grant(600).ID
+    target = client.put("p/key", "secret", lease).header.revision
+    client.revoke_lease(lease)
+    line = {"import": "import --prefix p/", "undo": f"undo --prefix p/ --to-revision {target} --ended-leases detach"}
+    monkeypatch.setenv(variable, "json")
+    for flags, is_shown in ("--dry-run -w json", True), ("--dry-run --diff", True), ("--dry-run", False), ("-y", False):
+        code, out, _ = ctl(f"{line[command]} {flags}", "key: secret")
+        assert (code, json.loads(out.splitlines()[0])["action"]) == (0, "create")
+        assert (base64.b64encode(b"secret").decode() in out) == is_shown
 
 
 @pytest.mark.parametrize(
@@ -196,20 +221,28 @@ def test_revisions_that_wrote_no_selected_key_fail_and_a_repetition_succeeds(ctl
         ("{u: [a], u2: x, map: {a: 1, b: 2}}", "{u: [b, c], map: {a: 1}}", []),
     ],
 )
-def test_keys_that_stay_inside_a_list_are_named(ctl, client, before, after, left):
+def test_keys_that_would_stay_inside_a_list_are_refused(ctl, client, before, after, left):
     assert ctl("import --prefix p/ --yes", before)[::2] == (0, "")
+    revision = client.get_response("p/").header.revision
     code, _, err = ctl("import --prefix p/ --yes", after)
-    assert (code, [line.strip() for line in err.splitlines()[1:-1]]) == (0, [f"p/{key}" for key in left])
-    assert ("--prune deletes them" in err) == bool(left)
-    assert all(client.get(f"p/{key}")[0] is not None for key in left)
-    assert ctl("import --prefix p/ --prune --force --yes", after)[::2] == (0, "")
-    assert all(client.get(f"p/{key}")[0] is None for key in left)
+    assert (code, err.splitlines()[1:-2]) == (128 if left else 0, [f'  "p/{key}"' for key in left])
+    if left:
+        assert client.get_response("p/").header.revision == revision
+        remedy = err.splitlines()[-2].rpartition(" add ")[2].removesuffix(".")
+        assert ctl(f"import --prefix p/ --yes {remedy}", after)[::2] == (0, "")
+        assert all(client.get(f"p/{key}")[0] is None for key in left)
+
+
+def test_force_keeps_the_keys_inside_a_list(ctl, client):
+    client.put("p/u/0/weight", "2")
+    assert ctl("import --prefix p/ --yes --force", "u: [{url: a}]")[::2] == (0, "")
+    assert [value for value, _ in client.get_prefix("p/")] == [b"a", b"2"]
 
 
 def test_a_leased_key_in_a_list_is_named_only_if_a_prune_would_delete_it(ctl, client):
     client.put("p/u/9", "registered", lease=client.lease(600))
     assert ctl("import --prefix p/ --yes", "u: [a]")[::2] == (0, "")
-    assert "  p/u/9\n" in ctl("import --prefix p/ --live-leases overwrite --yes", "u: [a]").err
+    assert '  "p/u/9"\n' in ctl("import --prefix p/ --live-leases overwrite --yes", "u: [a]").err
 
 
 def test_lists_need_no_further_permission(ctl, client):
@@ -223,7 +256,7 @@ def test_lists_need_no_further_permission(ctl, client):
         code, _, err = ctl("--user ada:p import --yes", "{a: [y], b: [y]}")
     finally:
         assert ctl("--user root:r auth disable").code == 0
-    assert (code, err.splitlines()[1:-1]) == (0, ["  b/1"])
+    assert (code, err.splitlines()[1:-1]) == (128, ['  "b/1"'])
 
 
 @pytest.fixture
@@ -243,8 +276,9 @@ def from_manual(endpoint, tmp_path):
 
 
 def test_the_manuals_download_imports_no_error_page(client, from_manual, tmp_path):
+    client.put("prod/kept", "v")
     client.put("prod/old", "v")
-    (tmp_path / "served.yaml").write_text("new: v\n")
+    (tmp_path / "served.yaml").write_text("kept: v\nnew: v\n")
     (tmp_path / "moved.yaml").mkdir()  # the server redirects to moved.yaml/
     (tmp_path / "moved.yaml" / "index.html").write_text("login: required\n")
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)) as server:
@@ -252,7 +286,8 @@ def test_the_manuals_download_imports_no_error_page(client, from_manual, tmp_pat
         try:
             for name, key in {"missing": b"prod/old", "moved": b"prod/old", "served": b"prod/new"}.items():
                 code = from_manual("Import a download", URL=f"http://127.0.0.1:{server.server_port}/{name}.yaml")
-                assert (code == 0, [meta.key for _, meta in client.get_prefix("prod/")]) == (name == "served", [key])
+                keys = [meta.key for _, meta in client.get_prefix("prod/")]
+                assert (code == 0, keys) == (name == "served", [b"prod/kept", key])
         finally:
             server.shutdown()
 

@@ -77,9 +77,9 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
             assert {(one.code, one.err) for one in printed} == {(0, "")}
             out = printed[-1].out.replace(f" --endpoints={cluster.endpoint(0)}", "")
             assert [out] == manual.blocks(manual.section(title), "text")
-        assert kvorumctl(cluster.endpoint(0), "diff", "--prefix", "", "--from", "3") == (0, "", "")
-        assert kvorumctl(cluster.endpoint(0), "undo", "--prefix", "", "--to-revision", "5", "-y").code == 0
-        assert kvorumctl(cluster.endpoint(0), "diff", "--prefix", "", "--from", "5") == (0, "", "")
+        assert kvorumctl(cluster.endpoint(0), "diff", "--from", "3") == (0, "", "")
+        assert kvorumctl(cluster.endpoint(0), "undo", "--force", "--to-revision", "5", "-y").code == 0
+        assert kvorumctl(cluster.endpoint(0), "diff", "--from", "5") == (0, "", "")
 
 
 @pytest.mark.parametrize(
@@ -88,12 +88,12 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
         ("undo --prefix a", 128, "either --to-revision or --to-time"),
         ("undo a --revision 2 --to-revision 1", 128, "or else --revision"),
         ("undo --revision 2 --prefix --yes", 1, "either a KEY or --prefix"),
-        ("undo --revision ''", 128, "no revision is given"),
+        ("undo --revision ,", 128, "no revision is given"),
         ("undo --revision 2-999999", 1, "after the newest revision"),
         ("undo --to-revision 1", 1, "--prefix"),
-        ("undo a --prefix '' --to-revision 1", 1, "either a KEY or --prefix"),
+        ("undo a --prefix b --to-revision 1", 1, "either a KEY or --prefix"),
         ("undo --prefix --dry-run --to-revision 1", 1, "either a KEY or --prefix"),
-        ("undo '' --to-revision 1", 128, "the key is empty"),
+        ("undo --prefix --force --to-revision 1", 1, "either a KEY or --prefix"),
         ("undo --prefix a --to-revision 0", 128, "no revision 0"),
         ("undo --prefix a --to-revision 999999", 1, "after the newest revision"),
         ("undo --prefix a --to-time '2999-01-01 00:00'", 128, "in the future"),
@@ -235,7 +235,7 @@ def test_nothing_is_written_unless_the_user_may_write_everything(node: Node) -> 
     try:
         assert "permission denied" in node.ctl(f"--user ada:a diff --prefix a --from {target}").err
         assert 'write "auth/000015"' in node.ctl(f"--user ada:a undo --prefix auth/ --to-revision {target} -y").err
-        assert node.ctl(f"--user ada:a undo --prefix auth/00000 --to-revision {target} -y").code == 0
+        assert node.ctl(f"--user ada:a undo --prefix auth/00000 --to-revision {target} -y --force").code == 0
         assert "Wrote 1 key." in node.ctl(f"--user ada:a undo single --to-revision {target} -y").out
     finally:
         assert node.ctl("--user root:r auth disable").code == 0
@@ -327,11 +327,31 @@ def test_prefix_is_also_a_switch_and_is_suggested_if_one_key_is_unchanged(node: 
     assert node.ctl(f"diff --prefix -shop/ --from {target}").out.startswith("changed -shop/a\n")
     node.client.put("--from/a", "new")
     assert node.ctl(f"diff --prefix=--from --from {target}").out.startswith("added --from/a\n")
-    for line in (f"diff shop/ --from {target}", f"undo shop/ --to-revision {target}"):
+    for line, code in ((f"diff shop/ --from {target}", 0), (f"undo shop/ --to-revision {target}", 1)):
         printed = node.ctl(line)
-        assert (printed.code, "add --prefix" in printed.err) == (0, True)
+        assert (printed.code, "add --prefix" in printed.err) == (code, True)
     with pytest.raises(TypeError, match="to_time is a datetime"):
         node.client.plan_undo("shop/", to_time="10m ago")
+
+
+def test_a_prefix_without_its_slash_needs_force_only_to_change_a_neighbour(node: Node, state_home: Path) -> None:
+    target = node.client.put("products/1", "old").header.revision
+    node.client.put("prod/url", "new")
+    assert node.ctl(f"undo --prefix prod --to-revision {target} -y").code == 0
+    revision = node.client.transaction(success=[txn.put("prod/url", "new"), txn.put("products/1", "new")])
+    for moment in f"--to-revision {target}", f"--revision {revision.responses.revision}":
+        code, out, err = node.ctl(f"undo --prefix prod {moment} -y")
+        assert (code, out, list(state_home.iterdir())) == (128, "", [])
+        assert 'outside "prod/", such as "products/1"' in err
+    line = f"undo --prefix prod --to-revision {target} -y"
+    node.client.create_alarm()
+    stopped = node.ctl(f"{line} --force")
+    node.client.disarm_alarm()
+    assert (stopped.code, node.ctl(line).code, node.client.get("products/1")[0]) == (1, 128, b"new")
+    resumed = node.ctl(f"{line} --force").out
+    assert (resumed.startswith("Resuming"), node.client.get("products/1")[0]) == (True, b"old")
+    assert node.ctl(f"undo --yes {resumed.rpartition(' undo ')[2]}").code == 0
+    assert [value for value, _ in node.client.get_prefix("prod")] == [b"new", b"new"]
 
 
 def test_one_key_is_undone_without_the_keys_that_it_begins(node: Node) -> None:
@@ -402,8 +422,8 @@ def test_a_compacted_revision_is_read_from_a_snapshot(node: Node, tmp_path: Path
     assert "20 to create" in node.ctl(f"undo --revision {target + 1} --dry-run --snapshot {tmp_path}/db").out
     for key, count in (("snap/00000", 0), ("snap/000001", 1)):
         printed = node.ctl(f"undo {key} --to-revision {target} -y --snapshot {tmp_path}/db")
-        assert printed.code == 0
-        assert printed.err == "" if count else "is unchanged" in printed.err
+        assert printed.code == 1 - count
+        assert printed.err == "" if count else "there is no key" in printed.err
         assert node.count("snap/") == count
     assert node.ctl(f"{line} --snapshot {tmp_path}/db")[::2] == (0, "")
     assert node.count("snap/") == 20
@@ -434,6 +454,10 @@ def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path
     assert json.loads(node.ctl(f"{history} --limit 3").out)["more"]
 
     nowhere = f"127.0.0.1:{ports.base}", "--dial-timeout=50ms"
+    printed = kvorumctl(*nowhere, *shlex.split(diff))
+    assert (printed.code, printed.out, "cannot compare with the present" in printed.err) == (1, "", True)
+    assert "Newest restorable point" in kvorumctl(*nowhere, *shlex.split(printed.err.splitlines()[-1])[2:]).out
+    assert kvorumctl(*nowhere, *shlex.split(f"{diff} --to now"))[:2] == (1, "")
     printed = kvorumctl(*nowhere, *shlex.split(f"{diff} --to {target + 1}"))
     assert (printed.code, printed.out.count("deleted")) == (0, 20)
     assert "reading only the archive" in printed.err
@@ -448,7 +472,9 @@ def test_an_archive_is_not_mixed_with_another_cluster(node: Node, tmp_path: Path
     original.put(b"foreign/k", b"two")
     original.segments()
     node.client.put("foreign/k", "live")
-    printed = node.ctl(f"diff --prefix foreign/ --from @{original.now - 0.5} --archive {original.directory}")
+    diff = f"diff --prefix foreign/ --from @{original.now - 0.5} --archive {original.directory}"
+    assert node.ctl(diff)[:2] == (1, "")
+    printed = node.ctl(f"{diff} --to 3")
     assert printed.out == "changed foreign/k\n  - one\n  + two\n"
     assert "history is not in the archive" in printed.err
     printed = node.ctl(f"history foreign/k --archive {original.directory}")

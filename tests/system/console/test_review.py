@@ -3,6 +3,7 @@
 import html
 import re
 import threading
+from unittest.mock import Mock
 from urllib.parse import parse_qs
 
 import pytest
@@ -45,6 +46,18 @@ def test_a_key_that_arrives_after_the_review_is_not_deleted(page, url, client):
     click(page, "Delete those that stay unchanged")
     shows(page, "Deleted 2 keys.")
     assert keys_of(client, "queue/") == ["4"]
+
+
+@pytest.mark.parametrize("action", ["delete?", "undo?rev={}&"])
+def test_a_prefix_without_its_slash_names_a_neighbour_and_offers_the_folder(client, action):
+    action = action.format(client.delete_prefix("slip").header.revision)
+    client.transaction(success=[txn.put(key, "") for key in ("slip/a", "slipper/a")])
+    web = WebClient(app.create(Console(client, Mock(name="sampler"), "", "", read_only=False), "s"))
+    wide = web.get(f"/s/{action}prefix=slip").text
+    assert "such as <code>slipper/a</code>" in wide
+    assert "2 keys, also outside slip/</button>" in wide
+    narrow = web.get(html.unescape(re.search(r'href="([^"]*)">Plan only slip/', wide)[1])).text
+    assert ("1 key</button>" in narrow, "slipper" in narrow) == (True, False)
 
 
 @pytest.mark.parametrize(("selected", "left"), [("prefix=beat/", []), ("key=beat/1", ["2"])])
