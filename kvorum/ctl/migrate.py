@@ -5,7 +5,6 @@ kvorum.migration.copier explains how it works and why it can be interrupted at a
 
 from __future__ import annotations
 
-import getpass
 import secrets
 import sys
 import time
@@ -17,7 +16,7 @@ import click
 from kvorum import errors
 from kvorum._shared.cli.progress import StatusLine
 from kvorum.core.client_urls import Tls
-from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.flag_syntax import ListOption
 from kvorum.ctl.options import Command, Settings, warn_if_given, with_settings
 from kvorum.ctl.parameter_types import Bytes, Duration, Endpoints
@@ -26,13 +25,11 @@ from kvorum.migration.etcd import Etcd
 from kvorum.migration.finish import NAMED_MAX, Report, finish
 from kvorum.migration.leases import Leases
 from kvorum.migration.stores import Kvorum
-from kvorum.migration.tls import LoadedTls
 
 STEP_SECONDS = 0.5
 RETRY_SECONDS = 1.0
 CONFIRM_SECONDS = 10.0
 """How long to retry the last renewal of the copied leases, which confirms that none has expired at the target."""
-PASSPHRASE_PROMPT = "Enter PEM pass phrase:"
 
 
 @click.command("migrate", cls=Command, short_help="Copies a running etcd into this cluster, or back")
@@ -131,7 +128,8 @@ def migrate(
     try:
         # The global --password is etcd's only if there is no global --user to which it belongs.
         login = _user(user, "" if settings.user else settings.password)
-        etcd = Etcd(urls, _tls(cacert, cert, key, unverified), login, settings.dial_timeout)
+        tls = Tls(cacert or "", cert or "", key or "", verify=not unverified)
+        etcd = Etcd(urls, tls, login, settings.dial_timeout)
     except ValueError as error:
         raise Failure(Exit.BAD_ARGS, str(error)) from None
     display = StatusLine(sys.stdout)
@@ -157,25 +155,6 @@ def migrate(
                 _release(copier.leases, display)
         finally:
             display.end()
-
-
-def _tls(cacert: str | None, cert: str | None, key: str | None, unverified: bool) -> LoadedTls:
-    if key and not cert:
-        warn("--key has no effect without --cert")
-        key = None
-    return LoadedTls(Tls(cacert or "", cert or "", key or "", verify=not unverified), _ask_passphrase)
-
-
-def _ask_passphrase() -> str:
-    """Prompt for a key's passphrase as OpenSSL does: at the terminal, or without one on standard input."""
-    try:
-        open("/dev/tty", "rb").close()
-        return getpass.getpass(PASSPHRASE_PROMPT)
-    except OSError:
-        click.echo(PASSPHRASE_PROMPT, err=True)
-        return "" if sys.stdin is None else sys.stdin.readline().removesuffix("\n")
-    except EOFError:
-        return ""
 
 
 def _user(text: str, password: str) -> tuple[str, str] | None:

@@ -82,7 +82,9 @@ def _serves_grpc_at(url: Url, address: str, seconds: float) -> bool:
             line = stack.enter_context(socket.create_connection((address, url.port), seconds))
             try:
                 if url.scheme == "https":
-                    line = stack.enter_context(url.tls.grpc_context.wrap_socket(line, server_hostname=url.host))
+                    context = url.context()
+                    context.set_alpn_protocols(["h2"])
+                    line = stack.enter_context(context.wrap_socket(line, server_hostname=url.host))
                 connection = _probe(url)
                 line.sendall(connection.data_to_send())
                 reader = stack.enter_context(line.makefile("rb"))

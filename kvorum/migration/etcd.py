@@ -32,7 +32,6 @@ from kvorum.migration.detection import serves_grpc, serves_only_json
 from kvorum.migration.grpc_api import GrpcApi
 from kvorum.migration.json_api import JsonApi
 from kvorum.migration.stores import Feed, Store
-from kvorum.migration.tls import LoadedTls
 from kvorum.migration.urls import Url
 from kvorum.wire import Method
 
@@ -77,18 +76,18 @@ class Etcd(Store):
       user: name and password, if etcd requires them.
       dial_seconds: with several URLs, skip one that does not respond on a new connection within this time.
     Raises:
-      ValueError: a URL has another form.
+      ValueError: a URL has another form, or a TLS file is unusable.
     """
 
     def __init__(
         self,
         urls: Sequence[str],
-        tls: LoadedTls | None = None,
+        tls: Tls | None = None,
         user: tuple[str, str] | None = None,
         dial_seconds: float = DIAL_SECONDS,
     ) -> None:
         self.name = ",".join(urls)
-        tls = tls or LoadedTls(Tls())
+        tls = tls or Tls()
         self._urls = deque(Url(url, tls) for url in urls)  # the current one is the first
         self._user = user
         self._dial_seconds = dial_seconds if len(urls) > 1 else max(dial_seconds, FIRST_SECONDS)

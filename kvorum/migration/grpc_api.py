@@ -68,12 +68,7 @@ class GrpcApi:
 
 
 def _endpoint(url: Url) -> ClientUrl:
-    options = GrpcOptions(
-        url.tls.files,
-        keepalive_seconds=PING_AFTER_SECONDS,
-        keepalive_timeout_seconds=PING_TIMEOUT_SECONDS,
-        loaded_tls=url.tls.grpc_context,
-    )
+    options = GrpcOptions(url.tls, keepalive_seconds=PING_AFTER_SECONDS, keepalive_timeout_seconds=PING_TIMEOUT_SECONDS)
     return ClientUrl(f"{url.scheme}://{url.address}", options)
 
 

@@ -28,7 +28,6 @@ from kvorum.core.watch_channel import WatchChannel
 from kvorum.core.watch_doubts import is_verdict
 from kvorum.core.watch_refusals import PATIENCE_SECONDS
 from kvorum.migration.detection import serves_grpc
-from kvorum.migration.tls import LoadedTls
 from kvorum.migration.urls import Url
 from tests.client import harness as calls
 from tests.client.watch_harness import CLUSTER, Harness
@@ -143,7 +142,7 @@ def test_a_frozen_address_is_passed_over(files, members, scheme, monkeypatch):
         client_of(files, scheme, name) as client,
     ):
         assert reading_at(client) == 2
-        assert serves_grpc(Url(f"{scheme}://{name}", LoadedTls(Tls(files.ca_file))), HANG_SECONDS)
+        assert serves_grpc(Url(f"{scheme}://{name}", Tls(files.ca_file)), HANG_SECONDS)
 
 
 @pytest.mark.parametrize("login", [{}, {"user": "ada", "password": "secret"}])

@@ -18,7 +18,6 @@ from kvorum._connections import resolver
 from kvorum.core.client_urls import Tls
 from kvorum.migration.detection import CONFIRMATIONS, serves_only_json
 from kvorum.migration.json_api import confirm_json
-from kvorum.migration.tls import LoadedTls
 from kvorum.migration.urls import Url
 from tests.support import shared_name
 from tests.timing import HANG_SECONDS
@@ -71,7 +70,7 @@ def server(*reactions: Reaction) -> Iterator[Url]:
     with TCPServer(("127.0.0.1", 0), Handler) as listener:
         threading.Thread(target=listener.serve_forever, args=(0.01,), daemon=True).start()
         try:
-            yield Url(f"http://127.0.0.1:{listener.server_address[1]}", LoadedTls(Tls()))
+            yield Url(f"http://127.0.0.1:{listener.server_address[1]}", Tls())
         finally:
             listener.shutdown()
     assert not surplus

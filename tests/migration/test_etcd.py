@@ -20,7 +20,6 @@ from kvorum.migration import etcd as module
 from kvorum.migration.etcd import Etcd
 from kvorum.migration.grpc_api import GrpcApi
 from kvorum.migration.json_api import JsonApi
-from kvorum.migration.tls import LoadedTls
 from kvorum.migration.urls import Url
 from kvorum.wire import Method
 from tests.migration.proxies import Proxy
@@ -54,7 +53,7 @@ def store(proxy: Proxy) -> Iterator[Etcd]:
 
 @contextmanager
 def serving(respond: Callable[[bytes], bytes]) -> Iterator[JsonApi]:
-    with member(respond) as url, closing(JsonApi(Url(url, LoadedTls(Tls())), None, requires_leader=False)) as api:
+    with member(respond) as url, closing(JsonApi(Url(url, Tls()), None, requires_leader=False)) as api:
         yield api
 
 
@@ -120,7 +119,7 @@ def test_a_feed_asks_for_fragments_once_the_gateway_has_refused_a_large_response
 
 
 def test_users_that_keep_changing_count_as_an_outage(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    url = Url(address, LoadedTls(Tls()))
+    url = Url(address, Tls())
     monkeypatch.setattr("kvorum.migration.grpc_api.call_all", Mock(return_value=[errors.AuthOldRevision()]))
     monkeypatch.setattr(JsonApi, "_exchange", Mock(side_effect=errors.AuthOldRevision))
     for api in (GrpcApi([url], None, HANG_SECONDS), JsonApi(url, None, requires_leader=False)):
@@ -250,10 +249,10 @@ def test_failover_never_continues_with_another_cluster(address: str) -> None:
     ],
 )
 def test_the_defaults_of_a_url(text: str, tls: Tls, expected: str) -> None:
-    url = Url(text, LoadedTls(tls))
+    url = Url(text, tls)
     assert f"{url.scheme}://{url.address}" == expected
 
 
 def test_an_error_without_a_text_is_named_by_its_class() -> None:
-    url = Url("http://127.0.0.1:2379", LoadedTls(Tls()))
+    url = Url("http://127.0.0.1:2379", Tls())
     assert "127.0.0.1:2379: ConnectionResetError" in str(url.failure(ConnectionResetError()))

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import ssl
-import subprocess
-import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -15,12 +12,11 @@ from pathlib import Path
 
 import grpc
 import pytest
-from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import migrate
+from kvorum.core.client_urls import Tls
 from kvorum.migration.etcd import Etcd
 from kvorum.wire import Method
 from tests.client.client_port import client_port
@@ -75,7 +71,7 @@ def serving(certificate: Certificate) -> Iterator[str]:
 
 
 def read_revision(server: Certificate, cacert: Certificate | None) -> int:
-    tls = cacert and migrate._tls(cacert.file, None, None, False)
+    tls = cacert and Tls(cacert.file)
     with serving(server) as url, closing(Etcd([url], tls)) as etcd:
         return etcd.calls(Method.RANGE, [pb.RangeRequest(key=b"a")])[0].header.revision
 
@@ -143,55 +139,32 @@ def revision_at(etcd: Etcd) -> int:
         return etcd.calls(Method.RANGE, [pb.RangeRequest(key=b"a")])[0].header.revision
 
 
-def encrypt_key(certificate: Certificate, passphrase: bytes) -> None:
-    encryption = serialization.BestAvailableEncryption(passphrase)
-    pem = certificate.key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
-    Path(certificate.key_file).write_bytes(pem)
-
-
 @pytest.mark.parametrize("serve", [serving, serving_grpc])
-def test_the_common_name_can_name_the_host(tmp_path: Path, root: Certificate, serve) -> None:
-    tls = migrate._tls(root.file, None, None, False)
-    with serve(Certificate(tmp_path / "localhost", root, address="")) as url:
-        assert revision_at(Etcd([url.replace("127.0.0.1", "localhost")], tls, dial_seconds=HANG_SECONDS)) == 7
+def test_the_common_name_does_not_name_the_host(tmp_path: Path, root: Certificate, serve) -> None:
+    """Otherwise the certificate of a user who is named like the host would pass for the host's."""
     with (
-        serve(Certificate(tmp_path / "other", root, address="")) as url,
+        serve(Certificate(tmp_path / "localhost", root, address="")) as url,
         pytest.raises(errors.Unreachable, match="mismatch"),
     ):
-        revision_at(Etcd([url.replace("127.0.0.1", "localhost")], tls, dial_seconds=HANG_SECONDS))
+        revision_at(Etcd([url.replace("127.0.0.1", "localhost")], Tls(root.file), dial_seconds=HANG_SECONDS))
 
 
-@pytest.mark.parametrize("place", ["file", "pipe", "certificate"])
-def test_the_files_and_the_passphrase_are_read_once(tmp_path: Path, root: Certificate, monkeypatch, place: str) -> None:
-    user = Certificate(tmp_path / "user", root)
-    encrypt_key(user, b"secret")
-    key, pem = Path(user.key_file), Path(user.key_file).read_bytes()
-    if place == "pipe":
-        key.unlink()
-        os.mkfifo(key)
-        threading.Thread(target=key.write_bytes, args=(pem,), daemon=True).start()
-    elif place == "certificate":
-        Path(user.file).write_bytes(Path(user.file).read_bytes() + pem)
-    passphrases = ["secret"]
-    monkeypatch.setattr(migrate, "_ask_passphrase", passphrases.pop)
+def test_a_new_connection_uses_the_renewed_certificate(tmp_path: Path, root: Certificate) -> None:
+    user = Certificate(tmp_path / "user", root, days=-1)
     with serving_grpc(Certificate(tmp_path / "server", root), root) as url:
-        tls = migrate._tls(root.file, user.file, None if place == "certificate" else user.key_file, False)
-        for path in (root.file, user.file, user.key_file):
-            os.unlink(path)
-        etcd = Etcd([url, url], tls, dial_seconds=HANG_SECONDS)
-        assert [revision_at(etcd), revision_at(etcd)] == [7, 7]
+        etcd = Etcd([url], Tls(root.file, user.file, user.key_file), dial_seconds=HANG_SECONDS)
+        Path(user.key_file).unlink()
+        with pytest.raises(errors.Unreachable, match="No such file"):
+            revision_at(etcd)
+        Certificate(tmp_path / "user", root)
+        assert revision_at(etcd) == 7
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize(("typed", "error"), [("secret\n", "a URL of etcd"), ("", "passphrase is wrong or missing")])
-def test_without_a_terminal_the_passphrase_is_on_standard_input(root: Certificate, typed: str, error: str) -> None:
-    encrypt_key(root, b"secret")
-    flags = ["--from=https://", f"--cert={root.file}", f"--key={root.key_file}"]  # the URL is checked after the key
-    command = [sys.executable, "-m", "kvorum.ctl.main", "migrate", *flags]
-    done = subprocess.run(command, input=typed, text=True, capture_output=True, start_new_session=True, check=False)
-    assert (done.returncode, done.stderr.count("pass phrase:"), error in done.stderr) == (128, 1, True), done
+def test_a_key_without_its_certificate_is_refused(root: Certificate) -> None:
+    with pytest.raises(ValueError, match="--key needs --cert"):
+        Etcd(["127.0.0.1:1"], Tls(key_file=root.key_file))
 
 
 def test_a_tls_flag_is_never_dropped_for_a_port_without_tls(root: Certificate) -> None:
     with client_port() as port, pytest.raises(errors.Unreachable, match=f"write http://{port.authority}"):
-        revision_at(Etcd([port.authority], migrate._tls(root.file, None, None, False), dial_seconds=HANG_SECONDS))
+        revision_at(Etcd([port.authority], Tls(root.file), dial_seconds=HANG_SECONDS))

@@ -186,7 +186,7 @@ def test_the_copy_continues_at_another_member(
         assert etcdctl(running.endpoints[2], "get", "k").out == "k\n4\n"
 
 
-def test_a_certificate_user_with_files_from_pipes(
+def test_a_certificate_user_with_the_ca_from_a_pipe(
     tmp_path: Path, cluster: Cluster, client: kvorum.Client, program: str
 ) -> None:
     files = TlsFiles(tmp_path / "files")
@@ -198,7 +198,7 @@ def test_a_certificate_user_with_files_from_pipes(
         identity = [f"--cert={certificate}", f"--key={key}"]
         etcdctl(f"https://{address}", f"--cacert={files.ca_file}", *identity, "put", "k", "1", check=True)
         enable_auth(f"https://{address}", f"--cacert={files.ca_file}", *identity)
-        script = f'"$@" --cacert <(cat {files.ca_file}) --cert {certificate} --key <(cat {key})'
+        script = f'"$@" --cacert <(cat {files.ca_file}) --cert {certificate} --key {key}'
         command = kvorumctl_command(cluster.endpoint(0), "migrate", "--from", address, *FINISH)
         subprocess.run(["bash", "-c", script, "bash", *command], cwd=ROOT, env=environment(), check=True)
         assert client.get("k")[0] == b"1"
