@@ -269,7 +269,7 @@ class CommandTrial:
                 ["undo", "--revision", f"{target + 1}-{world.revision}"],
                 ["undo", "--revision", f"{target + 1}-{world.revision}", "--state-file", f"{self.directory}/plan"],
                 ["undo", "--prefix", "app/", "--to-revision", str(target)],
-                ["import", str(file), "--prefix", "app/", "--prune"],
+                ["import", str(file), "--prefix", "app/", "--prune", "--force"],  # it may keep no present key
             ]
         )
         self.execute(Job(words))
