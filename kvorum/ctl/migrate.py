@@ -16,6 +16,7 @@ import click
 from kvorum import errors
 from kvorum._shared.cli.progress import StatusLine
 from kvorum.core.client_urls import Tls
+from kvorum.ctl import overwrite_plan, plans
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.flag_syntax import ListOption
 from kvorum.ctl.options import Command, Settings, warn_if_given, with_settings
@@ -24,7 +25,9 @@ from kvorum.migration.copier import Copier, Stop
 from kvorum.migration.etcd import Etcd
 from kvorum.migration.finish import NAMED_MAX, Report, finish
 from kvorum.migration.leases import Leases
-from kvorum.migration.stores import Kvorum
+from kvorum.migration.prefixes import count_keys, named
+from kvorum.migration.scope import choose_ranges
+from kvorum.migration.stores import Kvorum, Store
 
 STEP_SECONDS = 0.5
 RETRY_SECONDS = 1.0
@@ -68,7 +71,12 @@ CONFIRM_SECONDS = 10.0
     type=Duration(),
     help="With --finish, wait until no key of the source has changed for this long.  [default: 3s]",
 )
-@click.option("--overwrite", is_flag=True, help="Replace or delete the keys that already exist in the target.")
+@click.option(
+    "--overwrite",
+    is_flag=True,
+    help="Replace or delete the keys that already exist in the target. Shows a plan and asks before any is lost.",
+)
+@plans.yes_option
 @click.option(
     "--without-auth",
     is_flag=True,
@@ -94,6 +102,7 @@ def migrate(
     hold: float,
     quiet_period: float,
     overwrite: bool,
+    yes: bool,
     without_auth: bool,
     user: str,
     cacert: str | None,
@@ -105,10 +114,11 @@ def migrate(
     then follows the source's changes until interrupted. The command is safe to interrupt: run it again to resume.
 
     With --finish, it exits as soon as both sides have the same keys and leases. Stop all writers first: the command
-    lists the keys that still change, and fails if puts continue for 30 seconds. It also fails if a lease expires at the
-    target during --hold, or if the target cannot confirm the leases at the end.
+    lists the keys that still change, and fails if puts continue for 30 seconds. It also fails if the source has no key
+    to copy, if a lease expires at the target during --hold, or if the target cannot confirm the leases at the end.
 
-    The progress is stored in the target, in a key under kvorum/migration/.
+    The progress is stored in the target, in a key under kvorum/migration/. If the source has such keys, --overwrite
+    copies only the prefixes whose migration from the target was finished.
     """
     if bool(source) == bool(target):
         raise Failure(Exit.BAD_ARGS, "migrate needs either --from or --to")
@@ -123,6 +133,8 @@ def migrate(
         warn_if_given("hold", "quiet_period", reason="without --finish")
     if all("://" in url and not url.lower().startswith("https://") for url in urls):
         warn_if_given("cacert", "cert", "key", "unverified", reason="without an https:// URL")
+    if not overwrite:
+        warn_if_given("yes", reason="without --overwrite")
     if not user:
         warn_if_given("without_auth", reason="without --user")
     try:
@@ -136,23 +148,23 @@ def migrate(
     with closing(etcd), settings.connected() as client:
         own = Kvorum(client, ",".join(settings.endpoints))
         begin, end = (etcd, own) if source else (own, etcd)
-        copier = Copier(begin, end, prefix, secrets.token_hex(8), monotonic)
-        display.line(f"Copying {begin.name} to {end.name}")
         try:
-            report = _run(copier, overwrite, finishing, quiet_period, display)
+            copiers = _prepare(begin, end, prefix, display, overwrite=overwrite, yes=yes, finishing=finishing)
+            reports = _run(copiers, overwrite, finishing, quiet_period, display)
         except Stop as stop:
             raise Failure(Exit.ERROR, str(stop)) from None
         finally:
-            copier.close()
             display.end()
-        found = f"{report.keys:,} keys, {report.leases:,} leases, hash {report.hash}"
+        leases = [copier.leases for copier, report in zip(copiers, reports, strict=True) if report.leases]
         try:
             with suppress(KeyboardInterrupt):  # the user ends the hold
-                display.line(f"Equal at revision {report.revision}: {found}")
-                if report.leases:
-                    _hold(copier.leases, hold, display)
-            if report.leases:
-                _release(copier.leases, display)
+                for report in reports:
+                    found = f"{report.keys:,} keys, {report.leases:,} leases, hash {report.hash}"
+                    display.line(f"Equal at revision {report.revision}: {found}")
+                if leases:
+                    _hold(leases, hold, display)
+            if leases:
+                _release(leases, display)
         finally:
             display.end()
 
@@ -168,33 +180,66 @@ def _user(text: str, password: str) -> tuple[str, str] | None:
     return name, own if colon else password or click.prompt("Password", hide_input=True, err=True)
 
 
-def _run(copier: Copier, overwrite: bool, finishing: bool, quiet: float, display: StatusLine) -> Report:
-    """Run the copier. With `finishing`, return its report once both sides are equal. Otherwise follow changes for ever.
-
-    `quiet` is --quiet-period in seconds. After an outage, the copy resumes from the position stored in the target.
-    """
+def _prepare(
+    source: Store, target: Store, prefix: bytes, display: StatusLine, *, overwrite: bool, yes: bool, finishing: bool
+) -> list[Copier]:
+    """Create a copier for each range to copy. Raises Stop or Failure if the copy must not begin. Writes nothing."""
     try:
-        copier.newest()
+        ranges = choose_ranges(source, target, prefix, overwrite=overwrite)
+        copiers = [Copier(source, target, keys.prefix, secrets.token_hex(8), monotonic) for keys in ranges]
+        for copier in copiers:
+            copier.check(overwrite)
+        selected = " and ".join(named(keys.prefix) for keys in ranges)
+        if finishing and not any(count_keys(source, keys.prefix) for keys in ranges):
+            raise Stop(f"nothing was changed: {source.name} has no key in {selected}. Check the URL and the prefix")
+        display.line(f"Copying {source.name} to {target.name}: {selected}")
+        if overwrite:
+            overwrite_plan.approve(source, target, ranges, display, yes=yes)
     except (errors.Unavailable, errors.Ambiguous) as error:
         raise Failure(Exit.BAD_CONNECTION, error.text) from None
+    return copiers
+
+
+def _run(copiers: list[Copier], overwrite: bool, finishing: bool, quiet: float, display: StatusLine) -> list[Report]:
+    """Run the copiers. With `finishing`, finish one after the other, and return their reports. Otherwise follow changes
+    for ever.
+
+    `quiet` is --quiet-period in seconds. After an outage, the copy resumes from the positions stored in the target.
+    """
+    reports: list[Report] = []
     copied = False
-    while True:
+
+    def show_and_renew(text: str) -> None:
+        """Show the status of finish(), which calls this often, and keep the leases of finished ranges alive."""
+        display.state(text)
+        for finished in copiers[: len(reports)]:
+            finished.leases.renew()
+
+    while unfinished := copiers[len(reports) :]:
         try:
-            copier.begin(overwrite)
-            if finishing:
-                return finish(copier, display.state, quiet, display.line)
-            while True:
-                copier.step(STEP_SECONDS)
-                if copier.position.next is None and not copied:
+            for copier in unfinished:
+                copier.begin(overwrite)
+            while not finishing:
+                copying = [copier for copier in copiers if copier.position.next is not None]
+                for copier in copiers:
+                    copier.step(0 if copying else STEP_SECONDS / len(copiers))
+                if not copied and all(copier.position.next is None for copier in copiers):
                     copied = True
                     display.line("All keys are copied. Following changes")
-                display.state(copier.progress())
+                display.state((copying or copiers)[0].progress())
+            for copier in unfinished:
+                reports.append(finish(copier, show_and_renew, quiet, display.line))
+                copier.close()
         except (errors.Unavailable, errors.Ambiguous) as error:
             display.state(f"Interrupted: {error.text}")
             time.sleep(RETRY_SECONDS)
+        finally:
+            for copier in unfinished:
+                copier.close()
+    return reports
 
 
-def _hold(leases: Leases, seconds: float, display: StatusLine) -> None:
+def _hold(leases: list[Leases], seconds: float, display: StatusLine) -> None:
     """Renew the copied leases at the target for `seconds`, which gives their clients time to move there.
 
     If a lease expires anyway, that is reported, and the others are still renewed.
@@ -204,16 +249,21 @@ def _hold(leases: Leases, seconds: float, display: StatusLine) -> None:
     while (left := end - monotonic()) > 0:
         display.state(f"Move the clients now. Their leases are kept alive for {left:.0f} s, or until Ctrl-C")
         try:
-            leases.renew()
+            for group in leases:
+                group.renew()
         except (errors.Unavailable, errors.Ambiguous) as error:
             display.line(error.text)
-        if len(leases.expired) > reported:
-            reported = len(leases.expired)
+        if len(_expired(leases)) > reported:
+            reported = len(_expired(leases))
             display.line(f"{reported:,} leases have expired at the target, with their keys")
         time.sleep(min(left, STEP_SECONDS))
 
 
-def _release(leases: Leases, display: StatusLine) -> None:
+def _expired(leases: list[Leases]) -> list[int]:
+    return sorted({id for group in leases for id in group.expired})
+
+
+def _release(leases: list[Leases], display: StatusLine) -> None:
     """Renew all leases for the last time.
 
     Raises:
@@ -222,21 +272,21 @@ def _release(leases: Leases, display: StatusLine) -> None:
     deadline = monotonic() + CONFIRM_SECONDS
     while True:
         try:
-            leases.renew(everything=True)
+            for group in leases:
+                group.renew(everything=True)
             break
         except (errors.Unavailable, errors.Ambiguous) as error:
             if monotonic() >= deadline:
                 text = f"the target has not confirmed its leases, so their keys may be lost: {error.text}"
                 raise Failure(Exit.ERROR, text) from None
             time.sleep(RETRY_SECONDS)
-    if leases.revoked:
-        display.line(f"Clients of the target have revoked {len(leases.revoked):,} leases")
-    if leases.expired:
-        ids = sorted(leases.expired)
-        named = ", ".join(f"{id:x}" for id in ids[:NAMED_MAX]) + (", ..." if ids[NAMED_MAX:] else "")
+    if revoked := {id for group in leases for id in group.revoked}:
+        display.line(f"Clients of the target have revoked {len(revoked):,} leases")
+    if ids := _expired(leases):
+        listed = ", ".join(f"{id:x}" for id in ids[:NAMED_MAX]) + (", ..." if ids[NAMED_MAX:] else "")
         raise Failure(
             Exit.ERROR,
-            f"{len(ids):,} leases were not renewed in time, and the target has deleted their keys: {named}. If no "
+            f"{len(ids):,} leases were not renewed in time, and the target has deleted their keys: {listed}. If no "
             "client has moved yet, delete this migration's key under kvorum/migration/ in the target, and run the "
             "command again with --overwrite",
         )

@@ -11,8 +11,9 @@ takes, and the source may compact its history.
 **A crash between any two lines is harmless.** The position is stored in the target, in a key under KEY. Every
 transaction that writes keys also writes the position, on condition that the stored position is still the one the copier
 expects. So each step is atomic, and a transaction whose response was lost is never applied twice or late. Of two
-copiers, the one that started last continues, and the other stops. (A position in a local file could be ahead of or
-behind the target after a crash, and would tie the migration to one machine.)
+copiers, the one that started last continues, and the other stops. A copier refuses a prefix that overlaps another
+position's. (A position in a local file could be ahead of or behind the target after a crash, and would tie the
+migration to one machine.)
 
 The *feed* is the watch on the source that delivers its changes.
 
@@ -38,8 +39,10 @@ from typing import NamedTuple
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.printable import printable
 from kvorum.migration.leases import Leases
 from kvorum.migration.pages import KEY, Pages, same
+from kvorum.migration.prefixes import count_keys, named, overlap, read_positions
 from kvorum.migration.stores import ALL, Feed, Store
 from kvorum.results import DeleteEvent, Event
 from kvorum.wire import Method
@@ -121,8 +124,9 @@ class Copier:
     def __init__(self, source: Store, target: Store, prefix: bytes, writer: str, clock: Callable[[], float]) -> None:
         self.source = source
         self.target = target
+        self.prefix = prefix
         self.start, self.end = txn.prefix_range(prefix)
-        self.leases = Leases(source, target, clock)
+        self.leases = Leases(source, target, prefix, clock)
         self.position = Position(0, 0, self.start, writer)
         self.keys = 0
         """How many keys the source had at the beginning."""
@@ -152,38 +156,52 @@ class Copier:
           Stop: continuing would overwrite other data or another migration.
         """
         self.close()
-        head = self.count(self.source)
-        target_keys = self.count(self.target).count  # before reading the position, so a new one is not counted as data
-        found = self.target.call(Method.RANGE, pb.RangeRequest(key=self._key))
-        if found.header.cluster_id == head.header.cluster_id:
-            raise Stop("the source and the target are the same cluster")
-        fresh = Position(head.header.cluster_id, head.header.revision, self.start, self.position.writer)
-        # On a repeated call, the position in the target must still be this copier's.
-        if self._began and (not found.kvs or Position.decode(found.kvs[0].value).writer != fresh.writer):
-            raise Stop(TAKEN_OVER)
-        if found.kvs:
-            self._saved = found.kvs[0].value
-            position = self._taken_over(Position.decode(self._saved), fresh)
-            # `overwrite` discards the stored progress only in the first call, not when resuming after an error.
-            if overwrite and not self._began:
-                position = fresh
-        else:
-            if target_keys and not overwrite:
-                raise Stop(
-                    f"the target has {target_keys} other keys; with --overwrite they are replaced by the source's"
-                )
-            position = fresh
-        self.keys = self.left = head.count
-        self._write({}, position)
+        self._write({}, self.check(overwrite))
         self._began = True
         # A lease that expired at the target while no copier ran has taken copied keys with it.
         if self.position.next != self.start and self.leases.lost():
             self._start_over()
 
+    def check(self, overwrite: bool) -> Position:
+        """Return the position at which begin() would start, or raise its Stop. Writes nothing."""
+        head = self.count(self.source)
+        target_keys = count_keys(self.target, self.prefix)  # first, so that another copier's keys have their position
+        target_id, positions = read_positions(self.target)
+        if target_id == head.header.cluster_id:
+            raise Stop("the source and the target are the same cluster")
+        fresh = Position(head.header.cluster_id, head.header.revision, self.start, self.position.writer)
+        stored = positions.get(self.prefix)
+        # On a repeated call, the position in the target must still be this copier's.
+        if self._began and (stored is None or Position.decode(stored.value).writer != fresh.writer):
+            raise Stop(TAKEN_OVER)
+        self._refuse_overlap(positions)
+        self.keys = self.left = head.count
+        self._saved = None if stored is None else stored.value
+        if stored is None:
+            if target_keys and not overwrite:
+                raise Stop(
+                    f"the target has {target_keys} other keys in {named(self.prefix)}. --overwrite shows which of "
+                    "them it would replace or delete"
+                )
+            return fresh
+        position = self._taken_over(Position.decode(stored.value), fresh)
+        # `overwrite` discards the stored progress only in the first call, not when resuming after an error.
+        return fresh if overwrite and not self._began else position
+
+    def _refuse_overlap(self, prefixes: Iterable[bytes]) -> None:
+        """Raise Stop if another of the migrations into the target, which have these prefixes, shares keys with this
+        one. Its copier may still write them, or its clients."""
+        for other in prefixes:
+            if other != self.prefix and overlap(other, self.prefix) is not None:
+                raise Stop(
+                    f"the target has a migration of {named(other)}, which overlaps {named(self.prefix)}. Choose "
+                    f"another --prefix. To give that migration up, delete {printable(KEY + other)} in the target"
+                )
+
     def _taken_over(self, position: Position, fresh: Position) -> Position:
         """The position from which this copier continues, given the `position` stored in the target. `fresh` is the one
         for a start from scratch. Raises Stop if the stored migration is finished, or has another source."""
-        remedy = f"To start over, delete {self._key.decode(errors='backslashreplace')} in the target"
+        remedy = f"To start over, delete {printable(self._key)} in the target"
         if position.finished and not self._began:  # otherwise only the response to our own finish() was lost
             raise Stop(f"this migration was finished at revision {position.revision}. {remedy}")
         if position.cluster != fresh.cluster:
@@ -267,6 +285,8 @@ class Copier:
 
     def finish(self) -> None:
         """Mark the migration as finished, so that no copier writes to the target again."""
+        _, positions = read_positions(self.target)
+        self._refuse_overlap(positions)  # two copiers that begin at the same moment do not see each other
         self._write({}, self.position._replace(finished=True))
 
     def _follow(self, wait: float) -> None:

@@ -1,5 +1,8 @@
 """The leases of a migration's source cluster, granted and kept alive at the target cluster.
 
+A migration by prefix copies only the leases that have had a key with that prefix. The others belong to other
+applications, and two migrations in opposite directions would keep them alive for ever.
+
 A lease counts as gone only when a store reports that. A missing response is an error, and the lease stays due. Pure.
 """
 
@@ -24,10 +27,13 @@ BATCH = 500
 class Leases:
     """The copied leases. `id in leases` is true if the lease was granted at the target."""
 
-    def __init__(self, source: Store, target: Store, clock: Callable[[], float]) -> None:
+    def __init__(self, source: Store, target: Store, prefix: bytes, clock: Callable[[], float]) -> None:
         self._source = source
         self._target = target
+        self._prefix = prefix
         self._clock = clock
+        self._examined: set[int] = set()  # the source's leases whose keys have been listed
+        self._selected: set[int] = set()  # the source's leases that have had a key with the prefix
         self._renew_at: dict[int, float] = {}
         self._safe_until: dict[int, float] = {}  # the earliest time at which each can expire at the target
         self._list_at = 0.0
@@ -45,6 +51,7 @@ class Leases:
     def forget(self) -> None:
         """Forget which leases the target has, so that the next keep() checks them again."""
         self._retain(set())
+        self._examined = set()
         self._list_at = 0.0
 
     def _retain(self, ids: set[int]) -> None:
@@ -71,16 +78,27 @@ class Leases:
             raise errors.LeaseNotFound
 
     def listed(self) -> set[int]:
-        """The ids of the source's leases."""
+        """The ids of the source's leases that belong to this migration."""
         # etcd lists leases from local state. This linearizable read first brings the member up to date.
         self.source_revision = self._source.call(Method.RANGE, pb.RangeRequest(key=KEY)).header.revision
-        return {lease.ID for lease in self._source.call(Method.LEASE_LEASES, pb.LeaseLeasesRequest()).leases}
+        ids = {lease.ID for lease in self._source.call(Method.LEASE_LEASES, pb.LeaseLeasesRequest()).leases}
+        if not self._prefix:
+            return ids
+        # A lease that gets its first such key later is selected by grant(), when that key is copied.
+        for lease in self.times(self._source, ids - self._examined, keys=True):
+            if any(key.startswith(self._prefix) for key in lease.keys):
+                self._selected.add(lease.ID)
+        self._examined = ids
+        self._selected &= ids
+        return set(self._selected)
 
     def grant(self, ids: Iterable[int]) -> None:
         """Grant these leases at the target, except those that have ended at the source."""
         for batch in _batches([id for id in ids if id not in self._renew_at]):
             alive = [lease for lease in self.times(self._source, batch) if lease.grantedTTL > 0]
             requests = [pb.LeaseGrantRequest(ID=lease.ID, TTL=lease.grantedTTL) for lease in alive]
+            if self._prefix:
+                self._selected.update(lease.ID for lease in alive)
             sent_at = self._clock()
             for lease, response in zip(alive, _responses(self._target, Method.LEASE_GRANT, requests), strict=True):
                 if isinstance(response, errors.LeaseExists):

@@ -76,8 +76,8 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.soak(except_every=7)
 @pytest.mark.usefixtures("small")
-@pytest.mark.parametrize("seed", range(50))
-def test_a_copier_may_die_at_any_time(seed: int) -> None:
+@pytest.mark.parametrize(("seed", "prefix"), [(seed, prefix) for prefix in (b"", b"a/") for seed in range(50)])
+def test_a_copier_may_die_at_any_time(seed: int, prefix: bytes) -> None:
     """While others write, compact the history, and end leases, and while it is finished after they have stopped.
 
     Then both clusters are equal. Once everything is copied, the target never shows half a transaction of the source.
@@ -105,13 +105,14 @@ def test_a_copier_may_die_at_any_time(seed: int) -> None:
         cluster.happens = lambda what: left > 0 and dice.random() < 0.1
     for life in range(1000):
         try:
-            report = live(Copier(source, target, b"", f"life {life}", clock), lambda: left > LAST)
+            report = live(Copier(source, target, prefix, f"life {life}", clock), lambda: left > LAST)
             break
         except Killed:
             clock.now += dice.choice([0, 1, 100])
-    assert source.contents() == target.contents()
-    assert source.leases.items() <= target.leases.items()
-    assert (report.keys, report.leases) == (len(source.contents()), len(source.leases))
+    assert source.contents(prefix) == target.contents()
+    if not prefix:
+        assert source.leases.items() <= target.leases.items()
+        assert (report.keys, report.leases) == (len(source.contents()), len(source.leases))
 
 
 @fixed_or_new(range(50, 400))
@@ -119,7 +120,8 @@ def test_a_copier_may_die_at_any_time(seed: int) -> None:
 def test_a_copier_may_die_at_any_time_with_more_seeds(seeds) -> None:
     for seed in seeds():
         print("seed", seed)  # shown if it fails
-        test_a_copier_may_die_at_any_time(seed)
+        for prefix in (b"", b"a/"):
+            test_a_copier_may_die_at_any_time(seed, prefix)
 
 
 def live(copier: Copier, in_use: Callable[[], bool]) -> Report:
@@ -127,7 +129,7 @@ def live(copier: Copier, in_use: Callable[[], bool]) -> Report:
     step."""
 
     def check(_: str) -> None:
-        if copier.position.next is None:
+        if copier.position.next is None and not copier.prefix:
             check_pairs(copier.target.contents())
 
     while True:
@@ -203,7 +205,7 @@ def test_other_keys_are_overwritten_only_on_request(source: Cluster, clock: Cloc
     target = Cluster(2, clock)
     target.store.put(b"app/3", b"other")
     target.store.put(b"zone", b"other")
-    with pytest.raises(Stop, match="the target has 2 other keys; with --overwrite"):
+    with pytest.raises(Stop, match="the target has 2 other keys in the whole keyspace"):
         copy(source, target, clock)
     copy(source, target, clock, overwrite=True)
     assert target.contents() == source.contents()

@@ -55,7 +55,6 @@ def migration(monkeypatch: pytest.MonkeyPatch) -> Iterator[Migration]:
         made = Migration(node.address)
         monkeypatch.setattr(migrate, "Kvorum", lambda *_: made.source)
         monkeypatch.setattr(migrate, "Etcd", lambda *_: made.target)
-        monkeypatch.setattr(migrate, "_tls", lambda *_: None)
         monkeypatch.setattr(migrate, "monotonic", made.clock)
         monkeypatch.setattr(migrate, "time", SimpleNamespace(sleep=made.sleep))
         yield made

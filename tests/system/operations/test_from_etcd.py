@@ -145,7 +145,13 @@ def test_programs_move_while_they_write_and_return(site: Site, cluster: Cluster)
         billing = {key: found for key, found in theirs.items() if key.startswith(b"billing/")}
         assert billing
         assert contents(site.kvorum) == billing
+        client.put("billing/new", "1")
+        with site.run(back) as copier:
+            await_line(copier, COPIED)
+        site.finish(back_finish)
+        assert contents(site.etcd) == theirs | contents(site.kvorum) != theirs
         client.delete_prefix("")
+        etcdctl(site.etcd, "del", "kvorum/migration/billing/", check=True)
 
         with writing(site.etcd):
             with site.run(copy) as copier:
@@ -160,7 +166,7 @@ def test_programs_move_while_they_write_and_return(site: Site, cluster: Cluster)
 
         with writing(site.kvorum):
             for _ in range(2):
-                with site.run(back) as copier:
+                with site.run(f"{back} --yes") as copier:
                     await_line(copier, COPIED)
                     copier.kill()
         site.finish(back_finish)
@@ -180,7 +186,8 @@ def test_an_etcd_with_tls_and_users(tmp_path: Path) -> None:
         site = Site(running.port, cluster)
         tls = ["--cacert", files.ca_file, "--cert", certificate, "--key", certificate]
         for words in (
-            *("put users/1 one", "role add reader", "role grant-permission reader read --prefix users/"),
+            *("put users/1 one", "put other/1 one"),
+            *("role add reader", "role grant-permission reader read --prefix users/"),
             *("user add ada:lovelace", "user grant-role ada reader", "user add eve --no-password"),
             *("user add root:secret", "user grant-role root root", "auth enable"),
         ):
