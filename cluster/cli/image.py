@@ -53,7 +53,7 @@ def _settings(
     values = bitnami.settings(flags, warn)
     # Release 0.4.0 read the settings without Bitnami's conventions. Read that way, they show where an existing member
     # has its data.
-    plain = sources.gather(flags, given, lambda repeated: None)
+    plain = sources.gather(flags, {name: text for name, text in given.items() if text}, lambda repeated: None)
     if is_standalone and is_dir(VOLUME / "etcd") and not sources.named_file(flags, given):
         plain["data-dir"] = plain.get("data-dir") or str(VOLUME / "etcd/data")
     if directory := _data_dir(values, plain, given.get("ETCD_DATA_DIR", ""), warn):

@@ -18,7 +18,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from cluster.config import etcd_settings, root_password, sources
+from cluster.config import empty_values, etcd_settings, root_password, sources
 from cluster.config.settings import BY_NAME, NATIVE_PORT, ConfigError
 from cluster.config.values import Warn, texts
 from kvorum._shared.filesystem import exists, is_dir
@@ -40,6 +40,7 @@ _ETCDS = tuple(setting.variable.replace("KVORUM_", "ETCD_", 1) for setting in BY
 _CLIENT_TLS = ("cert-file", "key-file", "client-cert-auth", "trusted-ca-file", "auto-tls", "ca-file")
 _PROTECTING = ("cert-file", "cert-auth", "trusted-ca-file", "auto-tls", "crl-file", "allowed-cn", "allowed-hostname")
 """The suffixes of the names of the settings that encrypt a port or restrict who may connect to it."""
+_YES = ("yes", "true", "1")
 _OFF = ("", "0", "f", "false")
 _CLIENT_PORT = {"listen-client-urls": "http://0.0.0.0:2379", "advertise-client-urls": "http://localhost:2379"}
 _NATIVE_PORT = {"listen-native-url": "tcp://0.0.0.0:2381"}
@@ -51,6 +52,7 @@ class Bitnami:
     def __init__(self, environment: Mapping[str, str], *, is_standalone: bool) -> None:
         self._is_standalone = is_standalone
         self._variables = variables = _with_files_read(environment)
+        _check_not_empty(variables)
         self._own = {name: variables.pop(name, "") for name in (*_OWN, "ETCD_CONF_FILE")}
         self._cfg = {name: variables.pop(name) for name in sorted(variables) if name.startswith("ETCD_CFG_")}
 
@@ -99,9 +101,9 @@ class Bitnami:
 
     def _is_yes(self, name: str) -> bool:
         text = self._own[name].strip().lower()
-        if text not in ("", "no", "false", "0", "off", "n", "yes", "true", "1"):
+        if text not in ("", "no", "false", "0", "off", "n", *_YES):
             raise ConfigError(f"{name}={self._own[name]}: expected yes or no")
-        return text in ("yes", "true", "1")
+        return text in _YES
 
     def _add_password(self, values: dict[str, str]) -> None:
         """Set root-password-file in `values` to a pipe that holds ETCD_ROOT_PASSWORD, unless it is set already.
@@ -144,13 +146,30 @@ class Bitnami:
 def _with_files_read(environment: Mapping[str, str]) -> dict[str, str]:
     """A copy of `environment` in which each variable NAME_FILE is replaced by NAME, with the file's text.
 
-    ETCD_ROOT_PASSWORD_FILE and ETCD_CERT_FILE stay, because they are settings.
+    ETCD_ROOT_PASSWORD_FILE and ETCD_CERT_FILE stay, because they are settings. An empty NAME_FILE counts as an empty
+    NAME. An empty root password is left out if ALLOW_NONE_AUTHENTICATION is yes, as in Bitnami's image.
     """
     variables = dict(environment)
     for name in (*_OWN, *_ETCDS):
-        if f"{name}_FILE" not in _ETCDS and (path := variables.pop(f"{name}_FILE", "")):
+        if f"{name}_FILE" in _ETCDS:
+            continue
+        path = variables.pop(f"{name}_FILE", None)
+        if path:
             variables[name] = root_password.file_text(path, f"{name}_FILE")
+        elif path is not None:
+            variables.setdefault(name, "")
+    if variables.get(_ALLOW_NONE, "").strip().lower() in _YES:
+        for name in (_PASSWORD, f"{_PASSWORD}_FILE"):
+            if variables.get(name) == "":
+                del variables[name]
     return variables
+
+
+def _check_not_empty(variables: Mapping[str, str]) -> None:
+    """Raise ConfigError if one of Bitnami's own variables is empty. The name of the snapshot has no default."""
+    for name in (*_OWN, "ETCD_CONF_FILE"):
+        if variables.get(name) == "" and name != "ETCD_INIT_SNAPSHOT_FILENAME":
+            raise empty_values.error(f"{name} in the environment")
 
 
 def _pipe_with(content: bytes) -> str:
@@ -182,6 +201,7 @@ def _from_cfg(variables: Mapping[str, str], warn: Warn) -> dict[str, str]:
     groups: dict[str, dict[str, str]] = {}
     for variable, text in variables.items():
         key = variable.removeprefix("ETCD_CFG_").lower().replace("_", "-")
+        empty_values.check(key, text, f"{variable} in the environment", empty_values.REFUSED_IN_ETCDS_SOURCES)
         side, _, rest = key.partition("-")
         if text and (key in _CLIENT_TLS or key == "client-crl-file"):
             groups.setdefault("client-transport-security", {})[key] = text

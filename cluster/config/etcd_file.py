@@ -3,7 +3,7 @@
 etcd parses the file as YAML 1.1 and then decodes it like JSON, so:
 
     keys        match in any case, the last duplicate wins, and unknown ones are ignored (here with a warning)
-    null        and an empty string leave the default
+    null        and an empty string leave the default of one of etcd's settings
     booleans    are also yes, no, on, off, y and n
     numbers     may be floats without a fraction: 8e9
     durations   are numbers of nanoseconds
@@ -20,7 +20,7 @@ from typing import Any
 
 import yaml
 
-from cluster.config import etcd_settings
+from cluster.config import empty_values, etcd_settings
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.config.values import Warn
 
@@ -61,7 +61,10 @@ def read(path: str, content: bytes, warn: Warn) -> dict[str, str]:
     for key, name, node in _settings(path, _root(path, content)):
         if not etcd_settings.is_known(name):
             warn(f"{key!r} in {path} is ignored: no such setting{etcd_settings.suggestion(key)}")
-        elif (text := _text(path, name, node)) is not None:
+            continue
+        text = _text(path, name, node)
+        empty_values.check(name, text, f"{key!r} in {path}", empty_values.REFUSED_IN_ETCDS_SOURCES)
+        if text is not None:
             found[name] = text
     return found
 

@@ -1,5 +1,6 @@
 """Reads --root-password-file. The supervisor reads it once at a start, and passes the hash on
-(cluster/apply/auth/root_password.py). No message shows any part of the file."""
+(cluster/apply/auth/root_password.py). No message shows any part of the file, or a path that names no file: it may be
+the password."""
 
 from __future__ import annotations
 
@@ -23,7 +24,8 @@ def file_text(path: str, label: str) -> str:
         with open(path, "rb") as file:
             return _text(file, f"{label} {path}")
     except OSError as error:
-        raise ConfigError(f"{label} {path}: {error.strerror}") from error
+        shown = path if os.path.lexists(path) else "(not shown, because it could be a password)"
+        raise ConfigError(f"{label} {shown}: {error.strerror}") from error
 
 
 def _text(file: BinaryIO, label: str) -> str:

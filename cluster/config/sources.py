@@ -8,9 +8,9 @@ its variables and its flags. kvorum then ignores ETCD_* too, and logs their name
 specific to this start. Within one source, a setting's current name overrides its older name with "experimental-".
 
 In kvorum's own sources an unknown setting is refused: the operator would notice an ignored typo too late. In etcd's
-variables and file it gets a warning, because etcd ignores it, and generated configurations rely on that. An empty
-ETCD_* variable counts as unset. The variables that Kubernetes sets in every container for a service named kvorum or
-etcd (KVORUM_SERVICE_HOST, ETCD_PORT_2379_TCP ...) are ignored silently.
+variables and file it gets a warning, because etcd ignores it, and generated configurations rely on that. The
+variables that Kubernetes sets in every container for a service named kvorum or etcd (KVORUM_SERVICE_HOST,
+ETCD_PORT_2379_TCP ...) are ignored silently. cluster/config/empty_values.py says which settings may be empty.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from cluster.config import etcd_settings
+from cluster.config import empty_values, etcd_settings
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.config.values import Warn
 
@@ -38,6 +38,8 @@ TOOL_VARIABLES = frozenset(
 _KUBERNETES = re.compile(r"(?:KVORUM|ETCD)_(?:\w+_)?(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT|PORT_\d+_\w+)")
 
 FILE_BYTES_MAX = 1 << 20
+_LISTS = ("URLS", "NAMES", "LIST", "ORIGINS")
+"""The metavars of the settings that are lists."""
 _UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
@@ -50,9 +52,12 @@ class _Float(NamedTuple):
 def gather(flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn) -> dict[str, str]:
     """The settings by name, from `flags` (by name, plus "config-file"), `environment` and the file.
 
-    Raises ConfigError for an unknown or impossible setting, and for a file that can't be read.
+    Raises ConfigError for an unknown, empty or impossible setting, and for a file that is empty or can't be read.
     """
     given = {name: text for name, text in flags.items() if name != "config-file"}
+    for name, text in given.items():
+        empty_values.check(name, text, f"--{name}", empty_values.REFUSED_AS_FLAGS)
+    check_variables(environment)
     file = named_file(flags, environment)
     etcds = {variable: text for variable, text in _variables("ETCD_", environment).items() if text}
     if file:
@@ -67,6 +72,16 @@ def gather(flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn)
         _variables("KVORUM_", environment), _as_flag, "{} in the environment".format, warn, strict=True
     )
     return values | _translate_source(given, str, "--{}".format, warn, strict=True)
+
+
+def check_variables(environment: Mapping[str, str]) -> None:
+    """Raise ConfigError if a variable of a node is empty, and must not be."""
+    if environment.get("KVORUM_CONFIG_FILE") == "":
+        raise empty_values.error("KVORUM_CONFIG_FILE in the environment")
+    refused = {"KVORUM_": empty_values.REFUSED_IN_OWN_SOURCES, "ETCD_": empty_values.REFUSED_IN_ETCDS_SOURCES}
+    for prefix, names in refused.items():
+        for variable, text in _variables(prefix, environment).items():
+            empty_values.check(_as_flag(variable), text, f"{variable} in the environment", names)
 
 
 def named_file(flags: Mapping[str, str], environment: Mapping[str, str]) -> str:
@@ -121,15 +136,16 @@ def _from_file(path: str, flags: Mapping[str, str], warn: Warn) -> dict[str, str
 
     content = _read(path)
     try:
-        encoding = "utf-16" if content.startswith(_UTF16_MARKS) else "utf-8-sig"
-        toml = tomllib.loads(content.decode(encoding), parse_float=_Float)
+        toml = tomllib.loads(content.decode(_encoding(content)), parse_float=_Float)
     except (ValueError, RecursionError) as wrong:
         if path.endswith(".toml"):
             raise ConfigError(f"--config-file {path}: not TOML: {wrong}") from wrong
     else:
-        return _translate_source(
-            {key: _as_text(path, key, value) for key, value in toml.items()}, str, label, warn, strict=True
-        )
+        texts = {key: _as_text(path, key, value) for key, value in toml.items()}
+        for key, text in texts.items():
+            if not (toml[key] == [] and key in BY_NAME and BY_NAME[key].metavar in _LISTS):
+                empty_values.check(key, text, label(key), empty_values.REFUSED_IN_OWN_SOURCES)
+        return _translate_source(texts, str, label, warn, strict=True)
     # The file is not TOML, so read it as etcd's YAML.
     from cluster.config import etcd_file
 
@@ -148,7 +164,13 @@ def _read(path: str) -> bytes:
         raise ConfigError(f"--config-file {path}: {error.strerror}") from error
     if len(content) > FILE_BYTES_MAX:
         raise ConfigError(f"--config-file {path}: larger than {FILE_BYTES_MAX} bytes")
+    if not content.decode(_encoding(content), errors="replace").strip():  # as a failed template leaves it
+        raise ConfigError(f"--config-file {path}: the file is empty. If it is meant to have no settings, add a comment")
     return content
+
+
+def _encoding(content: bytes) -> str:
+    return "utf-16" if content.startswith(_UTF16_MARKS) else "utf-8-sig"
 
 
 def _as_text(path: str, name: str, value: object) -> str:

@@ -38,12 +38,12 @@ def parse(text: str, warn: Warn = lambda text: None) -> Jwt | None:
     """The JWT settings; None for simple tokens. Raises ConfigError."""
     kind, *pairs = text.split(",")
     if kind not in ("simple", "jwt", ""):
-        raise ConfigError(f"--auth-token {text}: expected simple, or jwt with its options")
+        raise ConfigError("--auth-token: expected simple, or jwt with its options")
     options: dict[str, str] = {}
     for pair in pairs:
         name, equals, value = pair.partition("=")
-        if not equals or name in options:
-            raise ConfigError(f"--auth-token: {pair!r} is not NAME=VALUE, or is a duplicate")
+        if not equals or name in options:  # the text is not repeated, because it could be a shared key
+            raise ConfigError("--auth-token: an option is not NAME=VALUE, or is a duplicate")
         if kind != "jwt" or name not in _OPTIONS:
             warn(f"--auth-token: the option {name!r} has no effect: only jwt has options ({', '.join(_OPTIONS)})")
         options[name] = value

@@ -103,7 +103,10 @@ def test_the_sample_file_shows_every_setting_with_its_default() -> None:
             text = str(value).lower()
         else:
             text = str(value)
-        assert text == packaged.get(name, BY_NAME[name].default), name
+        if BY_NAME[name].default:
+            assert text == packaged.get(name, BY_NAME[name].default), name
+        else:
+            assert value != "", f"{name} needs an example, because an empty value is refused"
     assert gather({"config-file": str(ROOT / "ops/kvorum.toml")}, {}) == packaged
 
 
@@ -197,8 +200,8 @@ FLAGS = [line.split("\t") for line in (ROOT / "tests/config/etcd_flags.txt").rea
 @pytest.mark.parametrize(("name", "default"), FLAGS, ids=[name for name, _ in FLAGS])
 def test_no_flag_of_etcd_is_ignored_silently(name: str, default: str) -> None:
     """Each one is a setting here; or it is refused, or named in the log, with the reason. A configuration that spells
-    out etcd's defaults works as it is."""
-    resolve(gather({name: default}, {}, []))
+    out etcd's defaults works as it is, unless it has an empty --data-dir."""
+    resolve(gather({name: default or "data"} if name == "data-dir" else {name: default}, {}, []))
     if name not in BY_NAME and name not in etcd_settings.DEFAULTS:
         notes: list[str] = []
         try:
