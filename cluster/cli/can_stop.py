@@ -6,6 +6,9 @@ Members that ask at the same moment could all get a yes. A caller that passes a 
 lease with a fixed ID, which only one caller can be granted. It asks again when it has the turn, and keeps it until the
 command ends. If the caller dies, the lease expires. By then its member has stopped, or never will, so the surveys of
 the others are right without it.
+
+A signal is passed on to the command. The lease is then left to expire too, because what the command has begun may
+continue, as a job of systemd does.
 """
 
 from __future__ import annotations
@@ -15,10 +18,11 @@ import re
 import socket
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from http.client import HTTPException
 from urllib.parse import urlsplit
 
+from cluster.cli import interruption
 from cluster.cli.running_node import RunningNode, find_data_dir, runs
 from cluster.runtime import metrics_socket
 from cluster.runtime.metrics import metrics_socket_path
@@ -65,13 +69,29 @@ def _conclude(verdict: Verdict, command: Sequence[str]) -> int:
     if verdict.answer is not Answer.YES or not command:
         return verdict.answer
     try:
-        code = subprocess.run(command, check=False).returncode
+        code = _run(command)
     except OSError as error:
         print(f"Cannot run {command[0]}: {error.strerror}.")
         return 1
     if code:
         print(f"{command[0]} ended with code {code}.")
     return int(code != 0)
+
+
+def _run(command: Sequence[str]) -> int:
+    """Run `command` to its end, and return its exit code. Raises Interrupted if it has been passed a signal."""
+    signals: list[int] = []
+    with subprocess.Popen(command) as child:
+
+        def pass_on(number: int) -> None:
+            signals.append(number)
+            child.send_signal(number)
+
+        with interruption.handled(pass_on):
+            child.wait()
+    if signals:
+        raise interruption.Interrupted(signals[0])
+    return child.returncode
 
 
 def _in_turn(member: _Member, command: Sequence[str]) -> int:
@@ -94,18 +114,29 @@ def _in_turn(member: _Member, command: Sequence[str]) -> int:
             if failure := member.take_turn():
                 verdict = Verdict(Answer.UNKNOWN, f"It is unknown whether another member is restarting: {failure}.")
             else:
-                try:
+                with _turn(member.data_dir, expiry):
                     verdict = member.verdict()
                     if verdict.answer is Answer.YES:
                         return _conclude(verdict, command)
-                finally:
-                    if time.monotonic() + CALL_SECONDS < expiry:  # later, the lease may be another caller's
-                        _end_turn(member.data_dir)
         # A verdict can take longer than SETTLE_SECONDS, and then describe a restart that has ended meanwhile.
         # So the time limit applies to the start of the survey, not to its end.
         if asked_at > min(busy_at + SETTLE_SECONDS, began + QUEUE_SECONDS_MAX):
             return _conclude(verdict, ())
         time.sleep(0.5)
+
+
+@contextlib.contextmanager
+def _turn(data_dir: str, expiry: float) -> Iterator[None]:
+    """Give up the turn after the block, unless a signal has ended it. The lease lasts until `expiry` at least."""
+    is_interrupted = False
+    try:
+        yield
+    except interruption.Interrupted:
+        is_interrupted = True
+        raise
+    finally:
+        if not is_interrupted and time.monotonic() + CALL_SECONDS < expiry:  # later, it may be another caller's
+            _end_turn(data_dir)
 
 
 def _end_turn(data_dir: str) -> None:

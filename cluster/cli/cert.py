@@ -1,28 +1,32 @@
 """`kvorum cert`: creates CAs, issues and renews certificates, and edits the files of trusted CAs.
 
 A pair is FILE.pem and FILE.key. A renewal keeps the key, so it replaces one file in one step, and a running node never
-sees a pair that does not match. New pairs are written key first, and never replace a file.
+sees a pair that does not match. New pairs are written key first, and never replace a file. Commands that
+change existing files lock their directories, so that two runs neither mix their pairs nor undo each other's change.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import fcntl
 import glob
 import os
 import pwd
 import secrets
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from cluster.certificates import files, issuing, reading
 from cluster.certificates.issuing import Pair
 from cluster.certificates.reading import Certificate, CertificateError
-from cluster.cli import cert_secret
+from cluster.cli import cert_secret, interruption
+from cluster.config import secret_paths
 from cluster.runtime.exits import Exit
 from cluster.startup import service
 from kvorum._shared.bounded_read import read_at_most
+from kvorum._shared.filesystem import if_supported
 from kvorum._shared.printable import printable
 
 FILE_BYTES_MAX = 16 << 20
@@ -34,7 +38,10 @@ def main(given: argparse.Namespace) -> int:
     actions = {"create-ca": _create_ca, "issue": _issue, "renew": _renew, "show": _show}
     actions |= {"secret": cert_secret.create, "renew-secret": cert_secret.renew}
     try:
-        (actions | {"trust": _trust, "distrust": _distrust})[given.act](given)
+        with _locked(_changed_files(given)):
+            (actions | {"trust": _trust, "distrust": _distrust})[given.act](given)
+    except BrokenPipeError:
+        raise
     except CertificateError as error:
         print(f"kvorum: {error}", file=sys.stderr)
         return Exit.USAGE
@@ -42,6 +49,26 @@ def main(given: argparse.Namespace) -> int:
         print(f"kvorum: {error.filename}: {error.strerror}", file=sys.stderr)
         return Exit.USAGE
     return 0
+
+
+def _changed_files(given: argparse.Namespace) -> list[str]:
+    """The existing certificate files that the subcommand may replace."""
+    if given.act == "renew":
+        return [_certificate_path(file) for file in given.file]
+    return [_certificate_path(given.bundle)] if given.act in ("trust", "distrust") else []
+
+
+@contextlib.contextmanager
+def _locked(paths: Iterable[str]) -> Iterator[None]:
+    """Hold a lock on the directory of each existing file. All runs take their locks in the same order."""
+    directories = {os.path.dirname(os.path.realpath(path)) for path in paths if os.path.exists(path)}
+    with contextlib.ExitStack() as stack:
+        for directory in sorted(directories):
+            descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+            stack.callback(os.close, descriptor)
+            with if_supported():
+                fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
 
 
 def _create_ca(given: argparse.Namespace) -> None:
@@ -66,12 +93,13 @@ def _create(stem: str, pair: Pair, owner: tuple[int, int] | None) -> None:
         if os.path.lexists(path):
             raise CertificateError(f"{path} exists, and is never overwritten: give another name, or remove it first")
     os.makedirs(os.path.dirname(stem) or ".", mode=0o700, exist_ok=True)
-    files.write(key, pair.key, 0o600, replace=False, owner=owner)
-    try:
-        files.write(certificate, pair.certificate, 0o644, replace=False)
-    except OSError:
-        os.unlink(key)
-        raise
+    with interruption.postponed():
+        files.write(key, pair.key, 0o600, replace=False, owner=owner)
+        try:
+            files.write(certificate, pair.certificate, 0o644, replace=False)
+        except OSError:
+            os.unlink(key)
+            raise
     print(f"{certificate} is valid until {_date(reading.ends(pair.certificate))}; {key} is secret")
 
 
@@ -107,9 +135,10 @@ def _renew(given: argparse.Namespace) -> None:
                 others = _without_certificates(chain)  # such as its key
                 renewed.append((path, issuing.extend(ca, chain, now=now, days=given.days) + others, b""))
     for path, certificate, new_key in renewed:
-        if new_key:
-            files.write(_key_path(path), new_key, 0o600, owner=_owner(None, path))
-        files.write(path, certificate, 0o644)
+        with interruption.postponed():
+            if new_key:
+                files.write(_key_path(path), new_key, 0o600, owner=_owner(None, path))
+            files.write(path, certificate, 0o644)
         print(f"{path} is renewed until {_date(reading.ends(certificate))}")
         _note_early_end(certificate, given.days)
 
@@ -212,6 +241,8 @@ def _write_bundle(path: str, trusted: list[Certificate]) -> None:
 
 def _ca(given: argparse.Namespace) -> Pair:
     certificate = _certificate_path(given.ca)
+    if given.ca_key:
+        secret_paths.check_path("--ca-key", given.ca_key)
     key = given.ca_key or _key_path(certificate)
     # This only checks the file, so that an error names it alone.
     _certificates(certificate)

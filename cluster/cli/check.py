@@ -23,7 +23,7 @@ from typing import NamedTuple
 from cluster.apply.auth.jwt_tokens import JwtTokens
 from cluster.certificates import reading
 from cluster.certificates.reading import CertificateError
-from cluster.config import exposure, listeners, root_password, tokens
+from cluster.config import exposure, listeners, root_password, secret_paths, tokens
 from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.settings import ConfigError
@@ -169,6 +169,8 @@ class _Check:
         if decide(observe_node(config), config).action is not Action.RESTORE:
             return
         paths = {"initial-backup": config.initial_backup, "initial-backup-key-file": config.initial_backup_key_file}
+        if config.initial_backup_key_file:
+            secret_paths.check_path("--initial-backup-key-file", config.initial_backup_key_file)
         for setting, path in paths.items():
             try:
                 if path and not is_bucket(path):

@@ -2,9 +2,9 @@
 
 The store holds only what the node has applied. After a kill the log has more entries, and a single node can't determine
 which of them are committed. So a store that is behind its log is refused: start the node, let it catch up, and stop it
-with SIGTERM. That check needs this member's WAL, so a missing WAL or another member's is refused too.
+with SIGTERM. That check needs this member's WAL, so a missing, damaged or another member's WAL is refused too.
 
-The snapshot is written to NAME.part, synced, and then renamed. A crash leaves at most NAME.part.
+The snapshot gets its name only when it is complete and synced, and never replaces a file.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from cluster.datadir.decision import decide
 from cluster.datadir.observation import Stage, Wal, observe, recorded_identity
 from cluster.runtime.exits import Exit
 from kvorum._shared.cli import progress
-from kvorum._shared.filesystem import exists, is_dir, sync_dir
+from kvorum._shared.filesystem import atomic_write, exists, is_dir
 from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse
@@ -68,7 +68,8 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
             return refused(f"{text}: start the node and stop it with SIGTERM. If it does not start, use --salvage")
         if not keyspace.applied[0]:
             return refused(f"the member of {where} has no data: it has never reached a quorum")
-        _warn_of_damage(wal)
+        if found := next((finding for finding in journal.verify(wal) if not finding.ok), None):
+            return _damaged_wal(wal / found.file, found.offset)
         print(write(keyspace, target))
     except StoreDamaged as error:
         return _damaged(where, str(blob_files.located(where / "store", error)))
@@ -106,24 +107,13 @@ def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
 
 def write(keyspace: Keyspace, target: Path) -> str:
     """Write the snapshot, and return a summary. Raises StoreDamaged, or OSError."""
-    part = target.with_name(target.name + ".part")
     with progress.clock("Measuring the store"):
         size, pieces = export.snapshot(keyspace)
     size += export.CHECKSUM_BYTES
-    try:
-        with (
-            open(part, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file,
-            progress.bar("Exporting") as show,
-        ):
-            for piece in pieces:
-                file.write(piece)
-                show(file.tell(), size, f"{file.tell() >> 20} MiB")
-            file.flush()
-            os.fsync(file.fileno())
-        part.rename(target)
-    finally:
-        part.unlink(missing_ok=True)
-    sync_dir(target.parent)
+    with atomic_write(target, replace=False) as file, progress.bar("Exporting") as show:
+        for piece in pieces:
+            file.write(piece)
+            show(file.tell(), size, f"{file.tell() >> 20} MiB")
     return f"{target}: {size} bytes, revision {keyspace.revision}, {len(keyspace.leases.granted)} leases"
 
 
@@ -162,11 +152,13 @@ def wal_obstacle(data_dir: Path, wal: Path, *, is_given: bool) -> str:
     return ""
 
 
-def _warn_of_damage(wal_dir: Path) -> None:
-    """Warn if the WAL is damaged. The store is still worth saving, but the WAL no longer proves that it is complete."""
-    if found := next((finding for finding in journal.verify(wal_dir) if not finding.ok), None):
-        text = f"{found.file} is damaged at offset {found.offset}, so the snapshot may lack the latest writes"
-        print(f"kvorum: warning: {text}", file=sys.stderr)
+def _damaged_wal(file: Path, offset: int) -> int:
+    print(
+        f"kvorum: {file} is damaged at offset {offset}, so the store may lack the latest writes. {SALVAGE}. To export "
+        "the store as it is, give an empty directory as --wal-dir",
+        file=sys.stderr,
+    )
+    return Exit.DAMAGED
 
 
 def _damaged(data_dir: Path, reason: str) -> int:

@@ -6,9 +6,11 @@ import os
 import pwd
 import sys
 
+from cluster.cli import interruption
 from cluster.config import curve
 from cluster.runtime.exits import Exit
 from cluster.startup import service
+from kvorum._shared.filesystem import atomic_write
 
 
 def main(name: str, user: str, owner: str = "") -> int:
@@ -17,6 +19,9 @@ def main(name: str, user: str, owner: str = "") -> int:
     Without `owner`, it goes to the packaged service's account if root creates it in one of the service's directories.
     Returns the exit code; USAGE if the files can't be created, or one exists.
     """
+    if not os.path.basename(name):
+        print(f"kvorum: {name!r} is not the name of a file", file=sys.stderr)
+        return Exit.USAGE
     if not user.isprintable() or '"' in user:
         print(f"kvorum: --user {user!r}: expected printable characters without quotes", file=sys.stderr)
         return Exit.USAGE
@@ -25,21 +30,29 @@ def main(name: str, user: str, owner: str = "") -> int:
     except KeyError:
         print(f"kvorum: --owner {owner!r}: this machine has no such account", file=sys.stderr)
         return Exit.USAGE
-    public, secret = curve.generate(user)
-    created_paths: list[str] = []
     try:
-        for path, mode, text in ((name + curve.SECRET, 0o600, secret), (name + curve.PUBLIC, 0o644, public)):
-            with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "w") as file:
-                created_paths.append(path)
-                os.fchmod(file.fileno(), mode)  # whatever the umask, a member must be able to read a public key
-                if account and text is secret:
-                    os.fchown(file.fileno(), account.pw_uid, account.pw_gid)
-                file.write(text)
+        with interruption.postponed():
+            _write_pair(name, user, account)
     except OSError as error:
-        for path in created_paths:
-            os.unlink(path)
         print(f"kvorum: {error.filename or name}: {error.strerror}", file=sys.stderr)
         return Exit.USAGE
     belongs = f", and belongs to {account.pw_name}" if account else ""
     print(f"{name}{curve.PUBLIC} is public; {name}{curve.SECRET} is secret{belongs}")
     return 0
+
+
+def _write_pair(name: str, user: str, account: pwd.struct_passwd | None) -> None:
+    """Create both files, or neither. Of several runs, only the one that has created the secret key continues."""
+    public, secret = curve.generate(user)
+    with atomic_write(name + curve.SECRET, replace=False) as file:
+        os.fchmod(file.fileno(), 0o600)
+        if account:
+            os.fchown(file.fileno(), account.pw_uid, account.pw_gid)
+        file.write(secret.encode())
+    try:
+        with atomic_write(name + curve.PUBLIC, replace=False) as file:
+            os.fchmod(file.fileno(), 0o644)  # whatever the umask, a member must be able to read a public key
+            file.write(public.encode())
+    except OSError:
+        os.unlink(name + curve.SECRET)
+        raise

@@ -22,10 +22,14 @@ and file (cluster/config/node.py). The exit codes are those in cluster/runtime/e
 from __future__ import annotations
 
 import argparse
+import os
+import signal
 import sys
 from collections.abc import Sequence
+from typing import Any
 
 from cluster import version
+from cluster.cli import interruption
 from cluster.cli.commands import (
     can_stop,
     cert,
@@ -56,12 +60,30 @@ def main(argv: Sequence[str] | None = None, gather: Gather = gather, *, as_etcd:
     """
     try:
         arguments = vars(_parser(as_etcd).parse_args(_for_argparse(sys.argv[1:] if argv is None else argv)))
-        run = arguments.pop("run")
-        memory_limit.fit()
-        return int(run(arguments | {"gather": gather}))
+        with interruption.handled(interruption.interrupt):
+            return _run(arguments | {"gather": gather})
     except ConfigError as error:
         print(f"kvorum: {error}", file=sys.stderr)
         return Exit.USAGE
+    except interruption.Interrupted as interrupted:
+        return interruption.die_of(interrupted.number)
+    except BrokenPipeError:  # the reader, for example `head`, has closed the pipe
+        with open(os.devnull, "wb") as nowhere:
+            os.dup2(nowhere.fileno(), sys.stdout.fileno())  # Python flushes the output again when it exits
+        return 128 + signal.SIGPIPE
+
+
+def _run(arguments: dict[str, Any]) -> int:
+    """Run the command. Unless it is a server, its output is part of its work, and must reach the reader."""
+    memory_limit.fit()
+    run = arguments.pop("run")
+    if arguments.pop("is_server", False) and not arguments.get("check"):
+        return int(run(arguments))
+    if sys.stdout is None:
+        raise ConfigError("standard output is closed. To discard it, redirect it to /dev/null")
+    code = run(arguments)
+    sys.stdout.flush()
+    return int(code)
 
 
 def _for_argparse(words: Sequence[str]) -> list[str]:

@@ -1,4 +1,7 @@
-"""The argument parser of every `kvorum` command. It exits with USAGE, and suggests what a mistyped word may mean."""
+"""The argument parser of every `kvorum` command. It exits with USAGE, and suggests what a mistyped word may mean.
+
+An argument without a `type` must not be empty, as an unset variable leaves it. One that may be has the type `str`.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +27,23 @@ class Version(argparse.Action):
         parser.exit()
 
 
+def _not_empty(text: str) -> str:
+    if not text:
+        raise argparse.ArgumentTypeError("must not be empty")
+    return text
+
+
 class Parser(argparse.ArgumentParser):
     _words: Sequence[str] = ()
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.register("type", None, _not_empty)
+
+    def add_subparsers(self, **options: Any) -> Any:
+        commands = super().add_subparsers(**options)
+        commands.type = str  # it gets all words of the subcommand, whose own parser checks them
+        return commands
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
         """Parse the arguments, and exit with an error if any is unknown.
@@ -35,7 +53,8 @@ class Parser(argparse.ArgumentParser):
         self._words = sys.argv[1:] if args is None else list(args)
         parsed, unknown = super().parse_known_args(self._words, namespace)
         if unknown:
-            self.error(f"unrecognized arguments: {' '.join(unknown)}")
+            flags = [word.partition("=")[0] for word in unknown if word.startswith("-")]  # a value could be a password
+            self.error(f"unrecognized arguments: {' '.join(flags or unknown)}")
         return parsed, []
 
     def error(self, message: str) -> NoReturn:

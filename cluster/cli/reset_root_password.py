@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 
 from cluster.cli import running_node
 from cluster.cli.running_node import RunningNode
-from cluster.config import root_password
+from cluster.config import root_password, sources
 from cluster.config.settings import ConfigError
 from cluster.runtime import running
 from kvorum import errors
@@ -83,6 +83,7 @@ def _default_data_dir(config_file: str) -> str:
     It comes from the environment, the configuration file or the systemd unit. If there is none of these, exactly one
     node must be running on this machine, and its directory is used.
     """
+    sources.check_variables(os.environ)
     if variable := os.environ.get("KVORUM_DATA_DIR"):
         return variable
     config_file = config_file or os.environ.get("KVORUM_CONFIG_FILE", "")

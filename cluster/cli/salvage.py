@@ -8,7 +8,6 @@ its losses having been printed.
 from __future__ import annotations
 
 import fcntl
-import os
 import secrets
 import sys
 import tempfile
@@ -22,6 +21,7 @@ from cluster.apply.proposer import high_water
 from cluster.cli import export
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.runtime.exits import Exit
+from kvorum._shared.filesystem import atomic_write
 from kvorum._shared.printable import printable
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
@@ -30,9 +30,12 @@ from storage.salvage import driver
 from storage.salvage.losses import SESSIONS, Range, only
 from storage.store_state import UnknownFormat
 
+INCOMPLETE = 1
+"""The exit code if the snapshot was written, but lacks something or is uncertain."""
+
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
-    """Salvage the data in `data_dir` into the file `output`. Returns the exit code, 0 if a snapshot was written.
+    """Salvage the data in `data_dir` into the file `output`. Returns the exit code, 0 if nothing is lost.
 
     An empty `wal_dir` means DATA-DIR/wal.
     """
@@ -48,7 +51,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
             for lock in where.glob("LOCK*"):
                 fcntl.flock(stack.enter_context(open(lock, "rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
             scratch = stack.enter_context(tempfile.TemporaryDirectory(".salvage", f"{target.name}.", target.parent))
-            _salvage(where / "store", wal, Path(scratch), target)
+            return _salvage(where / "store", wal, Path(scratch), target)
     except BlockingIOError:
         return export.refused(f"the node of {where} is running: stop it first")
     except StoreDamaged as error:
@@ -56,34 +59,36 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
         return Exit.DAMAGED
     except (OSError, UnknownFormat, UnusableDataDir) as error:
         return export.refused(str(error))
-    return 0
 
 
-def _salvage(store: Path, wal: Path, scratch: Path, target: Path) -> None:
+def _salvage(store: Path, wal: Path, scratch: Path, target: Path) -> int:
     """Build a new store in `scratch`, print what is damaged and lost, and export that store to `target`.
 
     If authentication is enabled and the user root is lost, root is added again, with a random password in a file beside
-    `target`.
+    `target`. Returns the exit code.
     """
     salvage = driver.Salvage(store, wal, scratch, _high_water(wal))
     result = salvage.run()
     for reason in salvage.reasons:
         print(f"kvorum: damage: {printable(reason.encode())}", file=sys.stderr)
-    with closing(RocksEngine(result.store)) as engine:
+    with closing(RocksEngine(result.store)) as engine, ExitStack() as unless_exported:
         keyspace = Keyspace(engine)
         lines = list(_report(result))
         if driver.lacks_root(keyspace):
             path = target.with_name(f"{target.name}.root-password")
             driver.add_root(keyspace, _new_password(path))
+            unless_exported.callback(path.unlink)  # it would make the next attempt fail
             lines.append(f"lost: the user root. Its new password is in {path}")
         if lines:
             print("\n".join(lines), flush=True)
         summary = export.write(keyspace, target)
+        unless_exported.pop_all()
         print(f"{summary}, {result.keys} keys, authentication {'enabled' if keyspace.auth.on else 'disabled'}")
     if lines:
-        print("kvorum: warning: the snapshot is incomplete or uncertain, as listed on standard output", file=sys.stderr)
-    else:
-        print("no key is lost")
+        print("kvorum: the snapshot is incomplete or uncertain, as listed on standard output", file=sys.stderr)
+        return INCOMPLETE
+    print("no key is lost")
+    return 0
 
 
 def _high_water(wal: Path) -> int:
@@ -97,10 +102,8 @@ def _high_water(wal: Path) -> int:
 def _new_password(path: Path) -> bytes:
     """Write a random password to a new file that only its owner can read. Returns its hash."""
     password = secrets.token_urlsafe(24).encode()
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    with atomic_write(path, replace=False) as file:
         file.write(password + b"\n")
-        file.flush()
-        os.fsync(file.fileno())
     return bcrypt.hashpw(password, bcrypt.gensalt(10))
 
 

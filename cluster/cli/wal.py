@@ -8,7 +8,6 @@ Both accept the WAL directory, or the data directory that contains it. docs/inte
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -41,10 +40,8 @@ def main(act: str, directory: str) -> int:
             print(line)
             sound = sound and ok
             is_empty = False
-        sys.stdout.flush()
-    except BrokenPipeError:  # the reader, for example `head`, has closed the pipe
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return 0
+    except BrokenPipeError:
+        raise
     except OSError as error:
         print(f"kvorum: {error}", file=sys.stderr)
         return Exit.USAGE

@@ -1,10 +1,12 @@
-"""How long `kvorum can-stop -- COMMAND` waits for a yes."""
+"""How long `kvorum can-stop -- COMMAND` waits for a yes, and when it gives up its turn."""
 
+import signal
+from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
 
-from cluster.cli import can_stop
+from cluster.cli import can_stop, interruption
 from kvorum.overview.quorum import Answer, Verdict
 
 
@@ -41,3 +43,20 @@ def test_a_restart_that_ends_during_a_slow_verdict_is_awaited(tmp_path, monkeypa
     monkeypatch.setattr(can_stop, "_end_turn", lambda data_dir: None)
     assert can_stop._in_turn(member, ["touch", str(tmp_path / "ran")]) == answer
     assert (tmp_path / "ran").exists() == (answer is Answer.YES)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_the_turn_outlasts_an_interrupted_command(monkeypatch, is_interrupted):
+    """`systemctl restart` ends at a signal, but the member restarts all the same."""
+
+    def run(command):
+        if is_interrupted:
+            raise interruption.Interrupted(signal.SIGINT)
+        return 1
+
+    ended = []
+    monkeypatch.setattr(can_stop, "_run", run)
+    monkeypatch.setattr(can_stop, "_end_turn", ended.append)
+    with suppress(interruption.Interrupted):
+        can_stop._in_turn(SlowMember(0), ["systemctl"])
+    assert bool(ended) != is_interrupted

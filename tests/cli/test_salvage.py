@@ -107,7 +107,7 @@ class Salvaged:
         assert files_in(path) == before
         if code == Exit.DAMAGED and re.search(r"has no MANIFEST|MANIFEST-\d+ is unusable", self.errors):
             raise NoManifest
-        assert code == 0, self.errors
+        assert code == (0 if "no key is lost" in self.text else salvage.INCOMPLETE), self.errors
         assert not list(path.parent.glob("*.salvage"))
         engine = MemoryEngine()
         restore.restore(opened(target.read_bytes()), engine)

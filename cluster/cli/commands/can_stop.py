@@ -17,11 +17,12 @@ def add(commands: Any) -> None:
         allow_abbrev=False,
     )
     can_stop.add_argument(
-        "--config-file", default="", metavar="FILE", help="the node's configuration file (default: the systemd unit's)"
+        "--config-file", metavar="FILE", help="the node's configuration file (default: the systemd unit's)"
     )
     can_stop.add_argument(
         "command",
         nargs="*",
+        type=str,
         metavar="COMMAND",
         help="after --: run this command if the member can stop, on one member of the cluster at a time",
     )
@@ -31,4 +32,4 @@ def add(commands: Any) -> None:
 def _run(arguments: dict[str, Any]) -> int:
     from cluster.cli.can_stop import main as can_stop
 
-    return can_stop(arguments["config_file"], arguments["command"])
+    return can_stop(arguments["config_file"] or "", arguments["command"])

@@ -16,7 +16,7 @@ def add(commands: Any) -> None:
     )
     export.add_argument("data_dir", metavar="DATA-DIR", help="the node's data directory")
     export.add_argument("file", metavar="FILE", help="the snapshot file to create; it must not exist")
-    export.add_argument("--wal-dir", default="", metavar="DIR", help="the node's --wal-dir (default: DATA-DIR/wal)")
+    export.add_argument("--wal-dir", metavar="DIR", help="the node's --wal-dir (default: DATA-DIR/wal)")
     kinds = export.add_mutually_exclusive_group()
     kinds.add_argument(
         "--whole-log",
@@ -27,7 +27,8 @@ def add(commands: Any) -> None:
     kinds.add_argument(
         "--salvage",
         action="store_true",
-        help="save the latest state of the keys that are readable in a damaged store and its WAL, and list the others",
+        help="save the latest state of the keys that are readable in a damaged store and its WAL, and list the others; "
+        "exits with 1 if the list is not empty",
     )
     export.set_defaults(run=_run)
 
@@ -41,4 +42,4 @@ def _run(arguments: dict[str, object]) -> int:
         run = export_whole_log.main
     else:
         run = export.main
-    return run(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"]))
+    return run(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"] or ""))

@@ -16,11 +16,11 @@ def add(commands: Any) -> None:
         allow_abbrev=False,
     )
     formats.add_argument("data_dir", metavar="DATA-DIR", help="the node's data directory")
-    formats.add_argument("--wal-dir", default="", metavar="DIR", help="the node's --wal-dir (default: DATA-DIR/wal)")
+    formats.add_argument("--wal-dir", metavar="DIR", help="the node's --wal-dir (default: DATA-DIR/wal)")
     formats.set_defaults(run=_run)
 
 
 def _run(arguments: dict[str, Any]) -> int:
     from cluster.cli.formats import main as print_formats
 
-    return print_formats(arguments["data_dir"], arguments["wal_dir"])
+    return print_formats(arguments["data_dir"], arguments["wal_dir"] or "")

@@ -17,13 +17,11 @@ def add(commands: Any) -> None:
     keygen.add_argument("file", metavar="FILE", help="path of the two key files, without the extension")
     keygen.add_argument(
         "--user",
-        default="",
         metavar="NAME",
         help="authenticate a client with this key as user NAME, without a password",
     )
     keygen.add_argument(
         "--owner",
-        default="",
         metavar="ACCOUNT",
         help="give the secret key file to this account (default: kvorum, if root creates it in /etc/kvorum or "
         "/var/lib/kvorum)",
@@ -34,4 +32,4 @@ def add(commands: Any) -> None:
 def _run(arguments: dict[str, object]) -> int:
     from cluster.cli.keygen import main as make_keys
 
-    return make_keys(str(arguments["file"]), str(arguments["user"]), str(arguments["owner"]))
+    return make_keys(str(arguments["file"]), str(arguments["user"] or ""), str(arguments["owner"] or ""))

@@ -51,8 +51,8 @@ def add(commands: Any) -> None:
         action="store_true",
         help="read the commands `stop NAME` and `start NAME` from standard input, and stop the cluster at end of file",
     )
-    add_settings(local, (BY_NAME[name] for name in _LOCAL_SETTINGS))
-    local.set_defaults(run=_run)
+    add_settings(local, (BY_NAME[name] for name in _LOCAL_SETTINGS), are_gathered=False)
+    local.set_defaults(run=_run, is_server=True)
 
 
 def _run(arguments: dict[str, Any]) -> int:

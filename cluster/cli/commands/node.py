@@ -49,14 +49,15 @@ def add(commands: Any, *, as_etcd: bool) -> None:
     for title, settings in GROUPS.items():
         add_settings(node.add_argument_group(title), settings)
     for flag in etcd_settings.flags():
-        node.add_argument(f"--{flag}", dest=f"set:{flag}", nargs="?", const="true", help=argparse.SUPPRESS)
-    node.set_defaults(run=_run)
+        node.add_argument(f"--{flag}", dest=f"set:{flag}", type=str, nargs="?", const="true", help=argparse.SUPPRESS)
+    node.set_defaults(run=_run, is_server=True)
 
 
 def _run(arguments: dict[str, object]) -> int:
     import signal
 
     try:
+        from cluster.config import secret_paths
         from cluster.config.initial_cluster import Unresolved
         from cluster.startup import configuration
         from cluster.supervisor import supervisor
@@ -71,6 +72,7 @@ def _run(arguments: dict[str, object]) -> int:
     values = gathered_settings(arguments, notes.append)
     try:
         config = configuration.configuration(values)
+        secret_paths.check(config)
         if config.root_password_file and not arguments["check"]:
             hashed = root_password.hashed(config.root_password_file, config.bcrypt_cost)
             path = str(Path(config.root_password_file).absolute())

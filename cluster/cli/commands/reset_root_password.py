@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.config.settings import ConfigError
-
 
 def add(commands: Any) -> None:
     """Add the command to the subparsers of `kvorum`."""
@@ -32,9 +30,6 @@ def add(commands: Any) -> None:
 def _run(arguments: dict[str, Any]) -> int:
     from cluster.cli.reset_root_password import main as reset
 
-    for name in ("data_dir", "config_file", "password_file"):
-        if arguments[name] == "":  # as from an unset variable, which must not select a default
-            raise ConfigError(f"--{name.replace('_', '-')} is empty")
     data_dir = arguments["data_dir"] or ""
     config_file = arguments["config_file"] or ""
     return reset(data_dir, config_file, arguments["password_file"] or "", prompt=arguments["prompt"])

@@ -15,16 +15,19 @@ Gather = Callable[[Mapping[str, str], Mapping[str, str], Warn], dict[str, str]]
 """A function that returns the settings for given flags and environment, like cluster.config.sources.gather."""
 
 
-def add_settings(parser: argparse._ActionsContainer, settings: Iterable[Setting]) -> None:
+def add_settings(parser: argparse._ActionsContainer, settings: Iterable[Setting], *, are_gathered: bool = True) -> None:
+    """Add a flag for each setting. With `are_gathered`, `gathered_settings` decides which of them may be empty."""
     for setting in settings:
         default = f" (default: {setting.default})" if setting.default else ""
-        bare: dict[str, Any] = {"nargs": "?", "const": "true"} if setting.boolean else {}
+        options: dict[str, Any] = {"nargs": "?", "const": "true"} if setting.boolean else {}
+        if are_gathered:
+            options["type"] = str
         parser.add_argument(
             f"--{setting.name}",
             dest=f"set:{setting.name}",
             metavar=setting.metavar,
             help=setting.help + default,
-            **bare,
+            **options,
         )
 
 

@@ -7,8 +7,8 @@ parent may be read-only. The marker is durable before any other file is created,
 member.json after all others are durable. No release starts from data without member.json. The next restore finds the
 marker and removes what the interrupted one has left; the marker goes last, so that step can be interrupted, too.
 
-The marker names the WAL directory. Another member may have begun to use that one since, so a WAL that is locked or has
-entries is never removed. A restore writes no entries.
+The marker names the WAL directory. Another member may have begun to use that one since, so a WAL that is locked, has
+entries or names another member is never removed. A restore writes no entries.
 
 The restore of --initial-backup first marks the member as provisional: the node may discard it until it has participated
 in its cluster (cluster/datadir/provisional.py). Any other restore first removes that mark. So an operator's restore is
@@ -163,8 +163,7 @@ def _undo(config: NodeConfig) -> None:
     if identity is None or exists(data / MEMBER):
         return
     wal = data / (identity.restored_wal_dir or "wal")
-    # A WAL that is locked or has entries is another member's by now, because a restore writes no entries.
-    if is_dir(wal) and not segments.locked(wal) and all(record.type != "entry" for record in journal.dump(wal)):
+    if is_dir(wal) and not _is_anothers(wal, identity.cluster_id, identity.member_id):
         names = segments.listing(wal)
         for name in (*map(segments.segment_name, names.segments), *map(segments.spare_name, names.spares)):
             (wal / name).unlink()
@@ -182,3 +181,15 @@ def _undo(config: NodeConfig) -> None:
     sync(data)
     (data / MEMBER_RESTORING).unlink()
     sync(data)
+
+
+def _is_anothers(wal: Path, cluster_id: int, member_id: int) -> bool:
+    """Whether another member or another restore uses the WAL directory of this member's incomplete restore."""
+    if segments.locked(wal):
+        return True
+    for record in journal.dump(wal):
+        if record.type == "entry":  # a restore writes none
+            return True
+        if record.type == "header" and (record.fields["cluster"], record.fields["member"]) != (cluster_id, member_id):
+            return True
+    return False

@@ -14,7 +14,6 @@ chain that it affects is still there afterwards.
 from __future__ import annotations
 
 import json
-import signal
 import sys
 import tempfile
 from collections.abc import Sequence
@@ -66,8 +65,6 @@ class _WrongHash(Exception):
 
 def main(location: str, identities: Sequence[str], directory: str | None) -> int:
     """Verify the archive, with temporary stores in `directory`, and print the report. Returns the exit code."""
-    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-        signal.signal(number, _end)
     try:
         with from_archive.opened(location, identities) as archive:
             report = verify(archive, directory)
@@ -79,13 +76,6 @@ def main(location: str, identities: Sequence[str], directory: str | None) -> int
         return exit_for(error)
     print(json.dumps(asdict(report)))
     return Exit.DAMAGED if report.faults else 0
-
-
-def _end(number: int, frame: object) -> None:
-    """Handle a signal by exiting through the cleanup, which a second signal must not interrupt."""
-    for each in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
-        signal.signal(each, signal.SIG_IGN)
-    sys.exit(128 + number)
 
 
 def verify(archive: Archive, directory: str | None) -> Report:

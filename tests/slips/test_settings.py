@@ -1,0 +1,162 @@
+"""Slips in every setting of a node, in every source. The cases come from the lists of settings."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from cluster.cli import image
+from cluster.cli.main import main
+from cluster.config import bitnami, etcd_settings, sources
+from cluster.config.settings import BY_NAME, SETTINGS, ConfigError
+from cluster.runtime.exits import Exit
+from cluster.supervisor import process_manager, supervisor
+from tests.slips.bystander import SECRET
+from tests.slips.kvorum_fixtures import built_fixture, world_fixture  # noqa: F401
+from tests.slips.kvorum_world import KEY, SECRET_SETTINGS, secured
+
+NAMES = [*BY_NAME, *etcd_settings.DEFAULTS]
+"""The settings that reach a node's configuration."""
+
+_FLAGS = Path(__file__).parents[1].joinpath("config/etcd_flags.txt").read_text().splitlines()
+ETCDS = {line.partition("\t")[0] for line in _FLAGS} & set(NAMES)
+ETCDS |= {"client-cert-allowed-cn", "initial-corrupt-check", "compact-hash-check-enabled", "set-member-local-addr"}
+"""Those of NAMES that etcd has: as flags, in its file, or as feature gates that once were flags."""
+
+VALUES = {"auth-token", "initial-cluster-token", "cors", "host-whitelist"}
+VALUES |= {"listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"}
+"""The settings for which the empty text is a value."""
+
+
+def variable(prefix, name):
+    return prefix + name.upper().replace("-", "_")
+
+
+def from_file(path, text):
+    Path(path).write_text(text)
+    return sources.gather({"config-file": path}, {}, print)
+
+
+def from_image(variables):
+    return image._settings(variables, True, {}, {}, print)
+
+
+SOURCES = {
+    "flag": (lambda name: sources.gather({name: ""}, {}, print), ETCDS - {"data-dir"}),
+    "KVORUM_": (lambda name: sources.gather({}, {variable("KVORUM_", name): ""}, print), VALUES),
+    "TOML": (lambda name: from_file("a.toml", f'{name} = ""'), VALUES),
+    "ETCD_": (lambda name: sources.gather({}, {variable("ETCD_", name): ""}, print), ETCDS),
+    "ETCD_ beside a file": (
+        lambda name: sources.gather({"config-file": "node.toml"}, {variable("ETCD_", name): ""}, print),
+        ETCDS,
+    ),
+    "YAML": (lambda name: from_file("a.yml", f'{name}: ""'), ETCDS),
+    "YAML's null": (lambda name: from_file("a.yml", f"{name}:"), ETCDS),
+    "the image's ETCD_": (lambda name: from_image({variable("ETCD_", name): ""}), ETCDS),
+    "the image's ETCD_CFG_": (lambda name: from_image({variable("ETCD_CFG_", name): ""}), ETCDS),
+    "the image's _FILE": (
+        lambda name: from_image({variable("ETCD_", name) + "_FILE": ""}),
+        ETCDS | set(etcd_settings.DEFAULTS),
+    ),
+}
+"""For each source, a function that gives it an empty setting, and the settings for which that is allowed."""
+
+
+@pytest.fixture(autouse=True)
+def _image_paths(world, monkeypatch):
+    monkeypatch.setattr(image, "VOLUME", Path("bitnami"))
+    monkeypatch.setattr(image, "HOMES", ())
+    monkeypatch.setattr(bitnami, "CONF", Path("conf"))
+    monkeypatch.setattr(supervisor, "run", lambda *_: 0)
+    monkeypatch.setattr(process_manager, "reset_signals", lambda: None)
+
+
+def is_refused(gather, *arguments):
+    try:
+        gather(*arguments)
+    except ConfigError as error:
+        if "is empty" not in str(error):
+            raise
+        return True
+    return False
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_an_empty_setting_is_refused_unless_it_is_a_value_or_etcd_defines_it(source):
+    gather, allowed = SOURCES[source]
+    assert {name for name in NAMES if not is_refused(gather, name)} == allowed
+
+
+def test_an_empty_flag_has_no_other_name():
+    assert is_refused(sources.gather, {"experimental-root-password-file": ""}, {}, print)
+
+
+def test_an_empty_list_in_toml_is_a_value():
+    lists = [setting.name for setting in SETTINGS if setting.metavar in ("URLS", "NAMES", "LIST", "ORIGINS")]
+    assert from_file("a.toml", "".join(f"{name} = []\n" for name in lists)) == dict.fromkeys(lists, "")
+    assert is_refused(from_file, "a.toml", "root-password-file = []")
+
+
+@pytest.mark.parametrize("command", ["node --check", "snapshot restore saved.db", "can-stop", "reset-root-password"])
+@pytest.mark.parametrize("name", ["KVORUM_CONFIG_FILE", "KVORUM_DATA_DIR"])
+def test_no_command_takes_an_empty_variable_for_a_default(world, command, name, monkeypatch, capsys):
+    monkeypatch.setenv(name, "")
+    given = [] if command == "reset-root-password" else ["--config-file=node.toml"]
+    assert main([*command.split(), *given]) != 0
+    assert f"{name} in the environment is empty" in "".join(capsys.readouterr())
+    assert not world.created()
+
+
+def test_an_empty_variable_of_bitnami_is_refused():
+    """The name of the snapshot has no default, and is checked when it is needed."""
+    names = [*bitnami._OWN, *(f"{name}_FILE" for name in bitnami._OWN), "ETCD_CONF_FILE"]
+    allowed = {name for name in names if not is_refused(from_image, {name: ""})}
+    assert allowed == {"ETCD_INIT_SNAPSHOT_FILENAME", "ETCD_INIT_SNAPSHOT_FILENAME_FILE"}
+
+
+@pytest.mark.parametrize("name", ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"])
+def test_the_image_starts_without_a_password_only_if_told_to(name):
+    assert "root-password-file" not in from_image({name: "", "ALLOW_NONE_AUTHENTICATION": "yes"})
+    assert is_refused(from_image, {name: "", "ALLOW_NONE_AUTHENTICATION": "no"})
+
+
+def test_the_image_refuses_an_empty_file():
+    Path("conf").mkdir()
+    Path("conf/etcd.yaml").touch()
+    assert is_refused(from_image, {})
+
+
+def test_a_file_with_only_a_comment_has_no_settings():
+    assert from_file("a.toml", "# No settings.\n") == from_file("a.yml", "# No settings.\n") == {}
+
+
+@pytest.mark.parametrize(
+    "secret", [KEY, f"/{KEY}/a", f"-----BEGIN KEY-----\n{SECRET * 20}\n"], ids=["Z85", "slashes", "PEM"]
+)
+@pytest.mark.parametrize("name", SECRET_SETTINGS)
+def test_the_check_does_not_repeat_a_secret_in_place_of_its_path(world, name, secret, capsys):
+    main(["node", "--check", *secured(name, secret)])
+    printed = "".join(capsys.readouterr())
+    assert f"--{name}" in printed
+    world.assert_harmless(printed)
+
+
+@pytest.mark.parametrize("name", ["root-password-file", "auth-token"])
+def test_a_password_is_not_repeated_although_it_looks_like_a_name(world, name, capsys):
+    assert main(["node", "--check", *secured(name, SECRET)]) == Exit.USAGE
+    world.assert_harmless("".join(capsys.readouterr()))
+
+
+@pytest.mark.parametrize("name", ["ETCD_ROOT_PASSWORD_FILE", "ETCD_NAME_FILE"])
+def test_the_image_does_not_repeat_a_secret_in_place_of_its_path(world, name, monkeypatch, capsys):
+    monkeypatch.setattr("sys.argv", ["run.sh"])
+    monkeypatch.setenv(name, SECRET)
+    assert image.standalone() != 0
+    world.assert_harmless("".join(capsys.readouterr()))
+
+
+@pytest.mark.parametrize("text", ["{}", "jwt,{}"])
+def test_a_secret_in_place_of_the_kind_of_token_is_not_repeated(world, text, capsys):
+    assert main(["node", "--check", f"--auth-token={text.format(SECRET)}"]) == Exit.USAGE
+    world.assert_harmless("".join(capsys.readouterr()))
