@@ -18,7 +18,6 @@ from cluster.cli import local
 from cluster.cli.main import main
 from tests.conftest import environment
 from tests.slips import kvorum_held
-from tests.slips.bystander import SECRET
 from tests.slips.kvorum_fixtures import built_fixture, world_fixture  # noqa: F401
 from tests.slips.kvorum_world import KEY, PROGRAM, RECIPES, SECRET_SETTINGS, World, secured
 from tests.support.children import Child

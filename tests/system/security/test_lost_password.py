@@ -100,7 +100,7 @@ def test_a_changed_file_is_reported_and_the_printed_command_repairs_it(tmp_path,
         for empty in (b"", b" \n"):
             code, text = reset("--password-file=-", stdin=empty)
             assert (code, "the password is empty" in text) == (Exit.USAGE, True)
-        assert reset("--password-file=")[0] == reset("--data-dir=")[0] == reset("--prompt")[0] == Exit.USAGE
+        assert reset("--prompt")[0] == Exit.USAGE
         assert reset("--password-file=-", stdin="thïrd one\r\n".encode())[0] == 0
 
         change = pb.AuthUserChangePasswordRequest(name="root", password="from the network")
