@@ -13,7 +13,7 @@ from tests.releases import listing
 HERE = Path(__file__).parent
 PRESENT = "present"
 """The folder with the lists of the working tree."""
-RELEASES = ("03e358d", "89e0005", "c5716aa", "0f06326", "d3921b8", "ccb17c0", "8bf6f1f", "84e5083")
+RELEASES = ("03e358d", "89e0005", "c5716aa", "0f06326", "d3921b8", "ccb17c0", "8bf6f1f", "84e5083", "99a9b62")
 """Their folders, oldest first."""
 LISTS = ("python", "commands", "protocol", "routes", "metrics", "playbook")
 

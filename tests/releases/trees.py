@@ -11,8 +11,8 @@ from pathlib import Path
 from tests import skips
 from tests.system.harness.cluster import ROOT, Cluster
 
-NEWEST = "84e5083ff4e26b7da0912501199352ff64cca978"
-"""The newest release, 0.7.0."""
+NEWEST = "99a9b62319f68460150249684fc9435302494447"
+"""The newest release, 0.8.0."""
 BEFORE_OFFERS = "8bf6f1f22d3846c2a983229b39c1e37e76ad432d"
 """Release 0.6.0, the last one whose members send each other no offers, reconnection notices or identity."""
 BEFORE_COMPRESSION = "ccb17c05987bc38311eae86ef650ad58283848b5"
@@ -31,7 +31,7 @@ VERSIONS = {
     BEFORE_RETURN_PATHS: "0.4.0",
     BEFORE_COMPRESSION: "0.5.0",
     BEFORE_OFFERS: "0.6.0",
-    NEWEST: "0.7.0",
+    NEWEST: "0.8.0",
 }
 """The releases that have packages, oldest first."""
 PACKAGED = {commit: VERSIONS[commit] for commit in (BEFORE_FORMAT_6, BEFORE_ARCHIVE, NEWEST)}
