@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[1]
 PACKAGES = ("kvorum", "cluster", "storage", "native")
 
 CLIENT_LAYERS = {
-    "protocol": "__version__ etcd_pb2 errors wire json_codec keys",
+    "protocol": "__version__ etcd_pb2 errors wire json_codec _key_paths keys",
     "shared libraries": "_shared backup overview",
     "client core": "_deprecation _callbacks _iterators results txn core _waiting _connections",
     "clients and recipes": (
