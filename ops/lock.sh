@@ -18,7 +18,7 @@ for name; do
     case $name in all) upgrade=--upgrade ;; conda) ;; *) upgrade="$upgrade --upgrade-package $name" ;; esac
 done
 requirements $tools run compile test integration fuzz deploy site tools > $tools/requirements.in
-# --universal: for every platform and every Python from 3.11 on, with markers where they need different versions.
-$tools/bin/uv pip compile --quiet --python $tools/bin/python --universal --python-version 3.11 --no-annotate \
+# --universal: for every platform and every Python from 3.14 on, with markers where they need different versions.
+$tools/bin/uv pip compile --quiet --python $tools/bin/python --universal --python-version 3.14 --no-annotate \
     --custom-compile-command "make lock" $upgrade --output-file ops/constraints.txt $tools/requirements.in
 git diff --stat -- ops/constraints.txt ops/release/locks

@@ -78,7 +78,7 @@ def wheels() -> list[Path]:
 
 
 def launcher(target: Path) -> None:
-    flags = ["-std=gnu11", "-O2", "-Wall", "-Wextra", "-fPIE", "-pie", *_HARDENING.split(), *_LINKING.split()]
+    flags = ["-std=gnu23", "-O2", "-Wall", "-Wextra", "-fPIE", "-pie", *_HARDENING.split(), *_LINKING.split()]
     subprocess.run([COMPILER, *flags, HERE / "launcher.c", "-o", target], check=True)
 
 

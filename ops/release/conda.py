@@ -23,7 +23,7 @@ LOCK = HERE / f"locks/{_PLATFORM}.txt"
 _WITH_GIL = f"python_abi * *_cp{PYTHON.replace('.', '')}"
 """conda-forge also has a free-threaded build of each version, which needs other wheels."""
 _RUNTIME = (f"python {PYTHON}.*", _WITH_GIL, f"openssl {OPENSSL}.*", "libnghttp2", "libstdcxx", "tini")
-_BUILD = (f"gcc_impl_{_PLATFORM} 14.*", f"sysroot_{_PLATFORM} {_GLIBC}.*", "zlib")
+_BUILD = (f"gcc_impl_{_PLATFORM} 16.*", f"sysroot_{_PLATFORM} {_GLIBC}.*", "zlib")
 
 
 @dataclass(frozen=True)
