@@ -79,7 +79,7 @@ def test_the_types_work_from_both_module_systems(project: Path) -> None:
     for name in names:
         (project / name).write_text(TYPED)
     tools = NODE / "node_modules"
-    options = ["--noEmit", "--strict", "--module", "node16", "--target", "es2022", "--types", "node"]
+    options = ["--noEmit", "--strict", "--module", "nodenext", "--target", "es2025", "--types", "node"]
     run([str(tools / ".bin/tsc"), *options, "--typeRoots", str(tools / "@types"), *names], project)
 
 
