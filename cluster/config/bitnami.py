@@ -79,6 +79,7 @@ class Bitnami:
                 values["initial-cluster"] = members  # Bitnami writes it into the file
             values |= _from_cfg(self._cfg, warn)
             # Apply KVORUM_* and the flags again, to override the file and ETCD_CFG_*. They were warned of above.
+            empty_values.check_flags(flags, values)
             kvorums = {name: text for name, text in variables.items() if name.startswith("KVORUM_")}
             values |= sources.gather(flags, kvorums, _ignore)
             _check_not_weakened(before, values, f"{file} or ETCD_CFG_*")

@@ -71,7 +71,11 @@ def gather(flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn)
     values |= _translate_source(
         _variables("KVORUM_", environment), _as_flag, "{} in the environment".format, warn, strict=True
     )
-    return values | _translate_source(given, str, "--{}".format, warn, strict=True)
+    empty_values.check_flags(given, values)
+    values |= _translate_source(given, str, "--{}".format, warn, strict=True)
+    if not file:
+        empty_values.check_ca_variables(environment, values)
+    return values
 
 
 def check_variables(environment: Mapping[str, str]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -43,7 +44,7 @@ def from_image(variables):
 
 
 SOURCES = {
-    "flag": (lambda name: sources.gather({name: ""}, {}, print), ETCDS - {"data-dir"}),
+    "flag": (lambda name: sources.gather({name: ""}, {}, print), ETCDS - {"data-dir"} | {"compatible-with"}),
     "KVORUM_": (lambda name: sources.gather({}, {variable("KVORUM_", name): ""}, print), VALUES),
     "TOML": (lambda name: from_file("a.toml", f'{name} = ""'), VALUES),
     "ETCD_": (lambda name: sources.gather({}, {variable("ETCD_", name): ""}, print), ETCDS),
@@ -90,6 +91,52 @@ def test_an_empty_setting_is_refused_unless_it_is_a_value_or_etcd_defines_it(sou
 
 def test_an_empty_flag_has_no_other_name():
     assert is_refused(sources.gather, {"experimental-root-password-file": ""}, {}, print)
+
+
+def test_an_empty_flag_does_not_cancel_the_value_of_another_source():
+    def with_file(name):
+        Path("a.toml").write_text(f'{name} = "1"')
+        return sources.gather({"config-file": "a.toml", name: ""}, {}, print)
+
+    def with_variable(name):
+        return sources.gather({name: ""}, {variable("ETCD_", name): "1"}, print)
+
+    def with_bitnamis_file(name):
+        Path("conf/etcd.yaml").write_text(f"{name}: a")
+        return image._settings({}, True, {name: ""}, {}, print)
+
+    for gather in (with_file, with_variable):
+        assert {name for name in NAMES if not is_refused(gather, name)} == VALUES
+    Path("conf").mkdir()
+    assert is_refused(with_bitnamis_file, "wal-dir")
+
+
+@pytest.mark.parametrize("name", [name for name in NAMES if re.search("ca-file|crl|cert-allowed", name)])
+def test_an_empty_flag_does_not_lift_the_restriction_of_a_tls_port(name):
+    own, other = ("peer-cert-file", "cert-file") if name.startswith("peer-") else ("cert-file", "peer-cert-file")
+    assert is_refused(sources.gather, {own: "a.pem", name: ""}, {}, print)
+    assert not is_refused(sources.gather, {other: "a.pem", name: ""}, {}, print)
+
+
+@pytest.mark.parametrize("prefix", ["ETCD_", "ETCD_PEER_"])
+def test_an_empty_variable_does_not_select_the_cas_of_the_system(prefix):
+    variables = {f"{prefix}CERT_FILE": "a.pem", f"{prefix}TRUSTED_CA_FILE": ""}
+    assert is_refused(sources.gather, {}, variables | {f"{prefix}CLIENT_CERT_AUTH": "true"}, print)
+    assert not is_refused(sources.gather, {}, variables | {f"{prefix}CLIENT_CERT_AUTH": "false"}, print)
+
+
+@pytest.mark.parametrize("name", ["ETCD_DATA_DIR", "ETCD_CONFIG_FILE", "--initial-cluster"])
+def test_an_empty_value_creates_no_member_but_an_existing_one_starts(world, name, monkeypatch, capsys):
+    flags = [name, ""] if name.startswith("--") else []
+    if not flags:
+        monkeypatch.setenv(name, "")
+    for command in ("node", "node --check", "snapshot restore saved.db"):
+        assert main([*command.split(), *flags]) == Exit.USAGE
+        assert re.search(f"{name}.* is empty", capsys.readouterr().err)
+    assert not world.created()
+    assert main(["node", "--data-dir=member", *flags]) == 0
+    Path("member").rename("default.etcd")
+    assert main(["node", *flags]) == 0
 
 
 def test_an_empty_list_in_toml_is_a_value():

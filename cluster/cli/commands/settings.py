@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from cluster.config import empty_values
 from cluster.config.settings import Setting
 from cluster.config.values import Warn
 from cluster.runtime import log
@@ -38,10 +39,16 @@ def given_settings(arguments: dict[str, object]) -> dict[str, str]:
 def gathered_settings(arguments: dict[str, Any], note: Warn = log.warn) -> dict[str, str]:
     """A node's settings by name, merged from the parsed flags, the environment and the configuration file.
 
-    `note` receives the warnings.
+    `note` receives the warnings. Raises ConfigError.
     """
     flags = given_settings(arguments)
     if arguments["config_file"]:
         flags["config-file"] = str(arguments["config_file"])
     source: Gather = arguments["gather"]
-    return source(flags, os.environ, note)
+    values = source(flags, os.environ, note)
+    if label := empty_values.of_new_member(flags, os.environ, values):
+        from cluster.datadir import places
+
+        if places.existing(values.get("data-dir", ""), values.get("name", "default")) is None:
+            raise empty_values.error(label)
+    return values
