@@ -3,7 +3,7 @@
     ETCD_* and their *_FILE forms  <  conf/etcd.yaml  <  ETCD_CFG_*  <  KVORUM_*  <  flags
 
 A setting that protects or restores data either takes effect, or is refused with an error that names the remedy. No
-other setting stops a container.
+other setting stops a container. As in Bitnami's image, an empty variable is unset, but never permits an open store.
 
 Bitnami's scripts run only for its default command, which is *standalone* here. With the command `etcd`, or with a
 configuration file of the user's choice, conf/etcd.yaml and ETCD_CFG_* therefore do not apply. Unlike in Bitnami's
@@ -40,7 +40,6 @@ _ETCDS = tuple(setting.variable.replace("KVORUM_", "ETCD_", 1) for setting in BY
 _CLIENT_TLS = ("cert-file", "key-file", "client-cert-auth", "trusted-ca-file", "auto-tls", "ca-file")
 _PROTECTING = ("cert-file", "cert-auth", "trusted-ca-file", "auto-tls", "crl-file", "allowed-cn", "allowed-hostname")
 """The suffixes of the names of the settings that encrypt a port or restrict who may connect to it."""
-_YES = ("yes", "true", "1")
 _OFF = ("", "0", "f", "false")
 _CLIENT_PORT = {"listen-client-urls": "http://0.0.0.0:2379", "advertise-client-urls": "http://localhost:2379"}
 _NATIVE_PORT = {"listen-native-url": "tcp://0.0.0.0:2381"}
@@ -52,7 +51,13 @@ class Bitnami:
     def __init__(self, environment: Mapping[str, str], *, is_standalone: bool) -> None:
         self._is_standalone = is_standalone
         self._variables = variables = _with_files_read(environment)
-        _check_not_empty(variables)
+        self._empty_passwords = [name for name in (_PASSWORD, f"{_PASSWORD}_FILE") if variables.get(name) == ""]
+        for name in self._empty_passwords:
+            del variables[name]
+        if variables.get(_ALLOW_NONE) == "":
+            variables[_ALLOW_NONE] = "no"
+        if variables.get("ETCD_CONF_FILE") == "":
+            raise empty_values.error("ETCD_CONF_FILE in the environment")
         self._own = {name: variables.pop(name, "") for name in (*_OWN, "ETCD_CONF_FILE")}
         self._cfg = {name: variables.pop(name) for name in sorted(variables) if name.startswith("ETCD_CFG_")}
 
@@ -102,20 +107,25 @@ class Bitnami:
 
     def _is_yes(self, name: str) -> bool:
         text = self._own[name].strip().lower()
-        if text not in ("", "no", "false", "0", "off", "n", *_YES):
+        if text not in ("", "no", "false", "0", "off", "n", "yes", "true", "1"):
             raise ConfigError(f"{name}={self._own[name]}: expected yes or no")
-        return text in _YES
+        return text in ("yes", "true", "1")
 
     def _add_password(self, values: dict[str, str]) -> None:
         """Set root-password-file in `values` to a pipe that holds ETCD_ROOT_PASSWORD, unless it is set already.
 
-        Raises ConfigError if ALLOW_NONE_AUTHENTICATION is "no", but neither a password nor client certificates protect
-        the node.
+        Without a password, raises ConfigError if one of its variables is empty and ALLOW_NONE_AUTHENTICATION is not
+        "yes", or if that is "no" and no client certificates protect the node.
         """
         if values.get("root-password-file"):
             return
         if text := self._own[_PASSWORD]:
             values["root-password-file"] = _pipe_with(root_password.checked(text.rstrip("\r\n"), _PASSWORD))
+        elif self._empty_passwords and not self._is_yes(_ALLOW_NONE):
+            raise ConfigError(
+                f"{self._empty_passwords[0]} in the environment is empty: give it a value. To start without a "
+                f"password, set {_ALLOW_NONE}=yes"
+            )
         elif self._own[_ALLOW_NONE] and not self._is_yes(_ALLOW_NONE) and not _admits_only_certificates(values):
             raise ConfigError(
                 f"{_ALLOW_NONE}={self._own[_ALLOW_NONE]} needs a password: set {_PASSWORD} or {_PASSWORD}_FILE, which "
@@ -148,7 +158,7 @@ def _with_files_read(environment: Mapping[str, str]) -> dict[str, str]:
     """A copy of `environment` in which each variable NAME_FILE is replaced by NAME, with the file's text.
 
     ETCD_ROOT_PASSWORD_FILE and ETCD_CERT_FILE stay, because they are settings. An empty NAME_FILE counts as an empty
-    NAME. An empty root password is left out if ALLOW_NONE_AUTHENTICATION is yes, as in Bitnami's image.
+    NAME.
     """
     variables = dict(environment)
     for name in (*_OWN, *_ETCDS):
@@ -159,18 +169,7 @@ def _with_files_read(environment: Mapping[str, str]) -> dict[str, str]:
             variables[name] = root_password.file_text(path, f"{name}_FILE")
         elif path is not None:
             variables.setdefault(name, "")
-    if variables.get(_ALLOW_NONE, "").strip().lower() in _YES:
-        for name in (_PASSWORD, f"{_PASSWORD}_FILE"):
-            if variables.get(name) == "":
-                del variables[name]
     return variables
-
-
-def _check_not_empty(variables: Mapping[str, str]) -> None:
-    """Raise ConfigError if one of Bitnami's own variables is empty. The name of the snapshot has no default."""
-    for name in (*_OWN, "ETCD_CONF_FILE"):
-        if variables.get(name) == "" and name != "ETCD_INIT_SNAPSHOT_FILENAME":
-            raise empty_values.error(f"{name} in the environment")
 
 
 def _pipe_with(content: bytes) -> str:

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.cli import image
 from cluster.cli.main import main
-from cluster.config import bitnami, etcd_settings, sources
+from cluster.config import bitnami, etcd_settings, root_password, sources
 from cluster.config.settings import BY_NAME, SETTINGS, ConfigError
 from cluster.runtime.exits import Exit
 from cluster.supervisor import process_manager, supervisor
@@ -155,23 +155,33 @@ def test_no_command_takes_an_empty_variable_for_a_default(world, command, name, 
     assert not world.created()
 
 
-def test_an_empty_variable_of_bitnami_is_refused():
-    """The name of the snapshot has no default, and is checked when it is needed."""
-    names = [*bitnami._OWN, *(f"{name}_FILE" for name in bitnami._OWN), "ETCD_CONF_FILE"]
-    allowed = {name for name in names if not is_refused(from_image, {name: ""})}
-    assert allowed == {"ETCD_INIT_SNAPSHOT_FILENAME", "ETCD_INIT_SNAPSHOT_FILENAME_FILE"}
+@pytest.mark.parametrize("name", [*bitnami._OWN, *(f"{name}_FILE" for name in bitnami._OWN)])
+def test_an_empty_variable_of_bitnami_does_not_stop_a_node_with_a_password(name):
+    Path("password").write_text(SECRET)
+    for password in ({"ETCD_ROOT_PASSWORD": SECRET}, {"ETCD_ROOT_PASSWORD_FILE": "password"}):
+        values = from_image({name: ""} | password)
+        assert root_password.read(values["root-password-file"]) == SECRET.encode()
 
 
 @pytest.mark.parametrize("name", ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"])
 def test_the_image_starts_without_a_password_only_if_told_to(name):
     assert "root-password-file" not in from_image({name: "", "ALLOW_NONE_AUTHENTICATION": "yes"})
-    assert is_refused(from_image, {name: "", "ALLOW_NONE_AUTHENTICATION": "no"})
+    for permission in ({}, {"ALLOW_NONE_AUTHENTICATION": "no"}, {"ALLOW_NONE_AUTHENTICATION": ""}):
+        with pytest.raises(ConfigError, match=f"{name} in the environment is empty.*ALLOW_NONE_AUTHENTICATION=yes"):
+            from_image({name: ""} | permission)
+
+
+@pytest.mark.parametrize("name", ["ALLOW_NONE_AUTHENTICATION", "ALLOW_NONE_AUTHENTICATION_FILE"])
+def test_an_empty_permission_to_start_without_a_password_is_none(name):
+    with pytest.raises(ConfigError, match="needs a password"):
+        from_image({name: ""})
 
 
 def test_the_image_refuses_an_empty_file():
     Path("conf").mkdir()
     Path("conf/etcd.yaml").touch()
     assert is_refused(from_image, {})
+    assert is_refused(from_image, {"ETCD_CONF_FILE": ""})
 
 
 def test_a_file_with_only_a_comment_has_no_settings():
