@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 import re
 from pathlib import Path
 
+import bcrypt
 import pytest
 
 from cluster.cli import image
@@ -175,6 +177,29 @@ def test_the_image_starts_without_a_password_only_if_told_to(name):
 def test_an_empty_permission_to_start_without_a_password_is_none(name):
     with pytest.raises(ConfigError, match="needs a password"):
         from_image({name: ""})
+
+
+@pytest.mark.parametrize("flags", [[], ["--check"], ["--config-file=node.toml"]])
+def test_a_node_does_not_ignore_a_root_password(world, flags, monkeypatch, capsys):
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD", SECRET)
+    assert main(["node", *flags]) == Exit.USAGE
+    printed = "".join(capsys.readouterr())
+    assert "name that in ETCD_ROOT_PASSWORD_FILE" in printed
+    world.assert_harmless(printed)
+
+
+@pytest.mark.parametrize("flags", [[], ["--config-file=node.toml"]])
+def test_the_root_password_takes_effect_through_a_file_and_in_the_image(flags, monkeypatch):
+    hashes = []
+    monkeypatch.setattr(supervisor, "run", lambda config, *_: hashes.append(config.root_password_hash) or 0)
+    monkeypatch.setattr("sys.argv", ["etcd", "--bcrypt-cost=4", *flags])
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD", SECRET)
+    assert image.etcd() == 0
+    Path("password").write_text(SECRET)
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD", SECRET)
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD_FILE", "password")
+    assert main(["node", "--bcrypt-cost=4", *flags]) == 0
+    assert [bcrypt.checkpw(SECRET.encode(), base64.b64decode(text)) for text in hashes] == [True, True]
 
 
 def test_the_image_refuses_an_empty_file():

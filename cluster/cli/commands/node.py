@@ -70,6 +70,13 @@ def _run(arguments: dict[str, object]) -> int:
         die_with_parent(signal.SIGTERM)  # in case `kvorum local` is killed before it can stop this node
     notes: list[str] = []
     values = gathered_settings(arguments, notes.append)
+    # The image's own commands have removed the variable, and passed its value on (cluster/cli/image.py).
+    if os.environ.get("ETCD_ROOT_PASSWORD") and not values.get("root-password-file"):
+        raise ConfigError(
+            "ETCD_ROOT_PASSWORD would be ignored, because only the image's default command and its `etcd` read it. Put "
+            "the password into a file, and name that in ETCD_ROOT_PASSWORD_FILE. If this node is not meant to enable "
+            "authentication, remove the variable"
+        )
     try:
         config = configuration.configuration(values)
         secret_paths.check(config)
