@@ -32,6 +32,7 @@ ATTEMPTS = "attempts.json"
 EPOCH = "epoch"
 RECEIPT = "etcdutl.json"
 ORIGIN = "origin.json"
+FORCED = "forced.json"
 RESERVE = "reserve"
 ETCD_DATABASE = data_names.ETCD_DATABASE
 
@@ -91,6 +92,8 @@ FILES = (
     File("kvorum-native.key", Meaning.NOTHING, is_record=True),  # cluster/startup/node_key.py
     File(REFUSED, Meaning.NOT_EMPTY, is_record=True),
     File(ORIGIN, Meaning.NOTHING, is_record=True, is_restored=True),  # origin.py
+    File(FORCED, Meaning.NOTHING),  # cluster/startup/force_request.py
+    File(f"{FORCED}.new", Meaning.NOTHING),
     File(RECEIPT, Meaning.NOTHING, is_restored=True),  # etcd/etcd_receipt.py
     # The data. An empty directory may be a mount point, and means nothing.
     File("wal", Meaning.MEMBER_DATA),

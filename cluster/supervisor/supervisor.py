@@ -44,7 +44,7 @@ from cluster.runtime.health_checks import HealthChecks
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.stop_times import GRACE_SECONDS, gateways_grace_seconds
-from cluster.startup import launcher, lost_member, node_key, node_log, opening, setting_warnings
+from cluster.startup import force_request, launcher, lost_member, node_key, node_log, opening, setting_warnings
 from cluster.startup.ports import Ports
 from cluster.startup.renewal import Renewal
 from cluster.supervisor.forks import Fork, Forks, NoForkServer
@@ -103,7 +103,7 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
         log.error(refusal)
         return Exit.USAGE
     try:
-        data = opening.open_directory(config, environment)
+        data = opening.open_directory(force_request.apply(config, environment), environment)
     except launcher.NodeEnds as ended:
         return ended.code
     except UnusableDataDir as unusable:
@@ -161,10 +161,12 @@ class Supervisor:
         """Run the one-off jobs, and then the node's processes until the node must stop. Returns the exit code."""
         self._manager.repeat(Renewal(self.config, self._environment, lambda: self._node_json).poll)
         try:
-            for job in self._preparations():
-                launcher.run(job, self.config, self._environment)
+            self._prepare()
         except launcher.NodeEnds as ended:
             return ended.code
+        except UnusableDataDir as unusable:
+            log.error(str(unusable))
+            return unusable.code
         # Ask the peers whether a survivor has continued without this member, by --force-new-cluster.
         if not self.config.force_new_cluster and not lost_member.may_start(self.config):
             return Exit.REMOVED
@@ -279,6 +281,20 @@ class Supervisor:
             elif name in self._crash_loops and name not in looping:
                 log.info(f"{name} has stopped crashing")
         self._crash_loops = looping
+
+    def _prepare(self) -> None:
+        """Run the one-off jobs, and record the answer to the Helm chart's request to continue alone.
+
+        Raises NodeEnds or UnusableDataDir.
+        """
+        for job in self._preparations():
+            try:
+                launcher.run(job, self.config, self._environment)
+            except launcher.NodeEnds as ended:
+                if job is launcher.FORCE_NEW_CLUSTER and ended.code == Exit.USAGE:  # it has refused
+                    force_request.record(self.config, self._environment)
+                raise
+        force_request.record(self.config, self._environment)
 
     def _preparations(self) -> Iterator[launcher.Job]:
         """Yield the one-off jobs that must succeed before the node's processes start.

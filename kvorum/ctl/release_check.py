@@ -88,7 +88,7 @@ def is_settled(release: Release, pods: int, reports: Sequence[Report]) -> bool:
 def decide(release: Release, pods: int, reports: Sequence[Report]) -> Verdict:
     """Whether the Helm release may proceed, with a text for the operator. `pods` is the number of existing pods.
 
-    It may not if a requested restore is ignored, a member loses its pod, `forceNewCluster` is set although there is a
+    It may not if a requested restore is ignored, a member loses its pod, `forceNewCluster` is new although there is a
     leader, or the root password is wrong. The answer is unknown if pods would be deleted and none has reported.
     """
     name = release.name
@@ -158,8 +158,8 @@ def _needless_force(release: Release, reports: Sequence[Report]) -> str:
     if not release.forced or not any(report.has_leader for report in reports):
         return ""
     return (
-        f"{release.name} has a leader, but with forceNewCluster, {release.forced} would remove all other members at "
-        f"its next start.\nRun `helm upgrade` with --set forceNewCluster=.\n{_AFTER_ROLLBACK}"
+        f"{release.name} has a leader, so {release.forced} must not continue alone: forceNewCluster is for a lost "
+        f"majority.\nRun `helm upgrade` with --set forceNewCluster=.\n{_AFTER_ROLLBACK}"
     )
 
 

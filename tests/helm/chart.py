@@ -83,7 +83,7 @@ def container(
     assert mounts.keys() == volumes.keys() | claims
     for volume, path in mounts.items():
         (folder := root / path.lstrip("/")).mkdir(parents=True)
-        for file, content in _files(objects, volumes.get(volume, {}), secrets).items():
+        for file, content in _files(volumes.get(volume, {}), secrets).items():
             (folder / file).write_bytes(content)
     environment: dict[str, str] = {}
 
@@ -103,9 +103,7 @@ def container(
     return Started([expanded(word) for word in found["command"] + found["args"]], environment)
 
 
-def _files(objects: list[Object], volume: Object, secrets: Mapping[str, Mapping[str, bytes]]) -> Mapping[str, bytes]:
-    if source := volume.get("configMap"):
-        return {key: text.encode() for key, text in only(objects, "ConfigMap", source["name"])["data"].items()}
+def _files(volume: Object, secrets: Mapping[str, Mapping[str, bytes]]) -> Mapping[str, bytes]:
     if source := volume.get("secret"):
         files = secrets[source["secretName"]]
         return {item["path"]: files[item["key"]] for item in source["items"]} if "items" in source else files

@@ -16,6 +16,8 @@ import yaml
 from cluster.config import curve
 from cluster.config.node import resolve
 from cluster.config.sources import gather
+from cluster.datadir.files import ADMITTED
+from cluster.startup import force_request
 from tests.helm.chart import CHART, Helm, Object, Refused, Started, container, hook, only, pod_of
 from tests.support import manual
 
@@ -138,7 +140,12 @@ def test_only_the_named_pod_forces_a_new_cluster_and_none_restarts(helm: Helm, t
     assert pod_of(objects) == pod_of(helm.render())
     for ordinal in range(3):
         (root := tmp_path / str(ordinal)).mkdir()
-        assert resolve(settings(member(objects, ordinal, root))).force_new_cluster == (ordinal == 1)
+        started = member(objects, ordinal, root)
+        config = resolve(settings(started))
+        Path(config.data_dir).mkdir()
+        Path(config.data_dir, ADMITTED).touch()
+        config = force_request.apply(config, started.environment)
+        assert (config.force_new_cluster, config.force_new_cluster_bump_revision) == (ordinal == 1, 10**9)
 
 
 def test_growing_restarts_no_member_and_a_setting_restarts_them(helm: Helm) -> None:
@@ -268,6 +275,7 @@ def test_targets_have_the_labels_that_the_alerts_and_dashboards_expect(helm: Hel
         ({"restore": {"from": "s3://a", "point": "2026-12-26 14:05"}}, "with its date and its zone"),
         ({"podLabels": {"app.kubernetes.io/component": "a"}}, "remove that label"),
         ({"forceNewCluster": "kvorum-3"}, "kvorum-0 to kvorum-2"),
+        ({"forceNewCluster": "kvorum-0", "image": {"tag": "0.8.0"}}, "use the chart of that release"),
     ],
     ids=str,
 )

@@ -1,12 +1,13 @@
-"""templates/volume-checks.yaml, with a server that answers its lookups as Kubernetes does."""
+"""The templates that look up objects, with a server that answers as Kubernetes does."""
 
 import json
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from tests.helm.chart import Helm, Refused, only
+from tests.helm.chart import Helm, Refused, only, pod_of
 
 pytestmark = pytest.mark.soak
 
@@ -116,3 +117,31 @@ def test_a_running_cluster_accepts_only_the_restore_that_it_has(helm, render_ove
     assert render_over([members], {})
     with pytest.raises(Refused, match="restores nothing"):
         render_over([members], other)
+
+
+def test_a_request_to_force_keeps_its_time_until_the_value_changes(helm, render_over):
+    def upgrade(request, pod):
+        """The new request, and the variables of the hook before the upgrade."""
+        members = only(helm.render(), "ConfigMap", "-members")
+        members["data"]["force-request"] = request
+        objects = render_over([members], {"forceNewCluster": pod})
+        (check,) = pod_of(objects, "Job")["spec"]["containers"]
+        return only(objects, "ConfigMap", "-members")["data"]["force-request"], check["env"]
+
+    assert upgrade("kvorum-1 7", "kvorum-1") == ("kvorum-1 7", None)
+    assert upgrade("kvorum-1 7", "") == ("", None)
+    for earlier in ("", "kvorum-10 7"):
+        began = int(time.time())
+        request, variables = upgrade(earlier, "kvorum-1")
+        assert began <= int(request.removeprefix("kvorum-1 ")) <= time.time()
+        assert variables == [{"name": "CHECK_FORCED", "value": "kvorum-1"}]
+    undated = only(helm.render({"forceNewCluster": "kvorum-1"}), "ConfigMap", "-members")
+    assert undated["data"]["force-request"] == "kvorum-1 0"
+
+
+def test_a_request_that_was_left_in_an_earlier_chart_is_long_past(helm, render_over):
+    members = only(helm.render(), "ConfigMap", "-members")
+    del members["data"]["force-request"]
+    members["data"]["kvorum-1.toml"] = "force-new-cluster = true\n"
+    upgraded = only(render_over([members], {"forceNewCluster": "kvorum-1"}), "ConfigMap", "-members")["data"]
+    assert (upgraded["force-request"], upgraded["kvorum-1.toml"]) == ("kvorum-1 1", "")

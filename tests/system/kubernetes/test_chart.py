@@ -375,6 +375,13 @@ def test_two_empty_members_found_nothing_until_the_survivor_is_forced(three: Rel
             assert "has no quorum" in three.run(f"kubectl logs {pod}")
         three.run(*(command.replace("kvorum-2", survivor) for command in page("Recover from a lost majority")))
 
+    voters = three.voters()
+    with three.step("restart the survivor, with forceNewCluster left in the release", 3):
+        three.run(UPGRADE, f"kubectl delete pod {survivor}")
+    assert "forceNewCluster is ignored" in three.run(f"kubectl logs {survivor}")
+    assert three.voters() == voters
+    three.run(f"{UPGRADE} --set forceNewCluster=")
+
 
 def test_enlarging_the_volumes_restarts_no_member(three: Release) -> None:
     running = three.containers()

@@ -3,7 +3,6 @@
 {{- $host := printf "$(POD_NAME).%s" (include "kvorum.domain" .) -}}
 name: $(POD_NAME)
 data-dir: /var/lib/kvorum/data
-config-file: /etc/kvorum/members/$(POD_NAME).toml
 auto-join: true
 listen-peer-urls: {{ include "kvorum.peerScheme" . }}://0.0.0.0:2380
 initial-advertise-peer-urls: {{ include "kvorum.peerURL" (list . "$(POD_NAME)") }}
@@ -61,7 +60,7 @@ initial-backup-key-file: /etc/kvorum/restore/backup.key
 {{/* The settings above and the user's, as YAML with text values. */}}
 {{- define "kvorum.allSettings" -}}
 {{- $own := include "kvorum.settings" . | fromYaml -}}
-{{- $reserved := list "initial-cluster" "initial-cluster-state" "discovery-srv" "force-new-cluster" "wal-dir" -}}
+{{- $reserved := list "initial-cluster" "initial-cluster-state" "discovery-srv" "force-new-cluster" "wal-dir" "config-file" -}}
 {{- range $name, $value := .Values.settings -}}
 {{- if or (hasKey $own $name) (has $name $reserved) -}}
 {{- fail (printf "settings.%s: the chart manages this setting, so remove it" $name) -}}

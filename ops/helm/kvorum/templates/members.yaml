@@ -15,12 +15,7 @@ data:
   {{- $pod := printf "%s-%d" (include "kvorum.name" $) . }}
   {{- $url := include "kvorum.peerURL" (list $ $pod) }}
   {{- $members = append $members (printf "%s=%s" $pod $url) }}
-  {{- if eq $pod $.Values.forceNewCluster }}
-  {{ $pod }}.toml: |
-    force-new-cluster = true
-    force-new-cluster-bump-revision = 1000000000
-  {{- else }}
-  {{ $pod }}.toml: ""
+  {{ $pod }}.toml: ""  # the pods of charts before 0.9.0 need it to restart during the upgrade
   {{- end }}
-  {{- end }}
+  force-request: {{ include "kvorum.forceRequest" . | quote }}
   initial-cluster: {{ join "," $members | quote }}

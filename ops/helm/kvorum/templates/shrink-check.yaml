@@ -12,7 +12,9 @@ A rollback restores nothing, so its `restore.from` is one that was left over.
 {{- $_ := set $options "RESTORE_POINT" (get $settings "initial-backup-point") -}}
 {{- end -}}
 {{- if hasPrefix "pre" $event -}}
+{{- if not (include "kvorum.earlierForceRequest" .) -}}
 {{- $_ := set $options "FORCED" .Values.forceNewCluster -}}
+{{- end -}}
 {{- else -}}
 {{- $_ := set $options "WAIT" "60" -}}
 {{- $_ := set $options "APPLIED" "true" -}}

@@ -52,6 +52,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: KVORUM_INITIAL_CLUSTER
               valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: initial-cluster}}
+            - name: HELM_FORCE_REQUEST  # optional, because a rollback to a chart before 0.9.0 removes the key
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: force-request, optional: true}}
+            - {name: KVORUM_FORCE_NEW_CLUSTER_BUMP_REVISION, value: "1000000000"}
             - name: KVORUMCTL_ENDPOINTS
               value: {{ include "kvorum.clientScheme" . }}://$(POD_NAME).{{ include "kvorum.domain" . }}:2379
             {{- include "kvorum.clientEnv" . | trim | nindent 12 }}
@@ -89,7 +92,6 @@ spec:
           resources: {{ .Values.resources | default dict | toJson }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/kvorum}
-            - {name: members, mountPath: /etc/kvorum/members, readOnly: true}
             {{- include "kvorum.clientMounts" . | nindent 12 }}
             {{- if .Values.peerTLS.enabled }}
             - {name: peer-tls, mountPath: /etc/kvorum/peer-tls, readOnly: true}
@@ -104,7 +106,6 @@ spec:
             - {name: restore, mountPath: /etc/kvorum/restore, readOnly: true}
             {{- end }}
       volumes:
-        - {name: members, configMap: {name: {{ $name }}-members}}
         {{- include "kvorum.clientVolumes" . | nindent 8 }}
         {{- if .Values.peerTLS.enabled }}
         - name: peer-tls
