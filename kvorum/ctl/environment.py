@@ -1,12 +1,13 @@
 """The KVORUMCTL_ and ETCDCTL_ environment variables.
 
-A variable that has no effect causes a warning, which does not show its value.
+An empty or misspelled variable of kvorumctl's own is refused, because the default that it leaves can be another server,
+or no encryption. Another variable without an effect causes a warning. No message shows a variable's value.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from kvorum._shared.spelling import closest
 from kvorum.core.endpoints import ETCD_PORT
@@ -18,6 +19,7 @@ PREFIXES = ("KVORUMCTL_", "ETCDCTL_")
 """The prefixes of the variables that kvorumctl reads. The first has precedence."""
 MEMBER_FILE = "/etc/kvorum/kvorumctl.env"
 _OF_MEMBER = ("endpoints", "user", "curve_server_key", "curve_client_key")
+_NOT_ETCDCTLS = ("password_file", "curve_server_key", "curve_client_key")
 _COMMAND_VARIABLES = ("CLUSTER", "WATCH_KEY", "WATCH_RANGE_END")
 
 
@@ -56,7 +58,11 @@ def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
     except (OSError, ValueError) as error:
         raise Failure(Exit.BAD_ARGS, f"cannot read {path}: {error}") from None
     pairs = (word.removeprefix(PREFIXES[0]).partition("=") for word in words if word.startswith(PREFIXES[0]))
-    return {name.lower(): value for name, _, value in pairs if name.lower() in _OF_MEMBER}
+    found = {name.lower(): value for name, _, value in pairs if name.lower() in _OF_MEMBER}
+    for name, value in found.items():
+        if not value:
+            raise Failure(Exit.BAD_ARGS, f"{path}: {variables(name)[0]} is empty. Give it a value, or remove the line")
+    return found
 
 
 def meant_for_kvorumctl(environment: Mapping[str, str], settings: Iterable[str]) -> list[str]:
@@ -66,6 +72,30 @@ def meant_for_kvorumctl(environment: Mapping[str, str], settings: Iterable[str])
     """
     prefixes = PREFIXES[:1] if environment.get("KVORUMCTL_ENDPOINTS") else PREFIXES
     return sorted(filter(environment.get, (prefix + name.upper() for prefix in prefixes for name in settings)))
+
+
+def refuse_mistakes(environment: Mapping[str, str], settings: Iterable[str], overridden: Collection[str]) -> None:
+    """Raise Failure if a variable of kvorumctl's own is empty or misspelled. For etcdctl's, empty means unset.
+
+    `settings` are the names of the supported global flags, and `overridden` those on the command line.
+    """
+    known = [*settings, *map(str.lower, _COMMAND_VARIABLES)]
+    for name in known:
+        own = variables(name) if name in _NOT_ETCDCTLS else variables(name)[:1]
+        for variable in own:
+            if environment.get(variable) == "" and name not in overridden:
+                raise Failure(Exit.BAD_ARGS, f"{variable} is empty. Give it a value, or run: unset {variable}")
+    names = [name.upper() for name in known]
+    for variable in environment:
+        name = variable.removeprefix(PREFIXES[0])
+        if name != variable and name not in names and (meant := closest(name, names)):
+            raise Failure(Exit.BAD_ARGS, f"there is no variable {variable}. Did you mean {PREFIXES[0]}{meant}?")
+
+
+def refuse_srv_records(environment: Mapping[str, str]) -> None:
+    """Raise Failure if a variable names the cluster by SRV records. The default endpoint would be another server."""
+    for variable in filter(environment.get, variables("discovery_srv")):
+        raise Failure(Exit.BAD_FEATURE, f"{variable}: {unsupported_flags.FLAGS['--discovery-srv']}")
 
 
 def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[str]:

@@ -9,9 +9,12 @@ takes no other option: with an unset variable, `--prefix $UNSET --dry-run` would
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 import click
 from click.core import ParameterSource
+
+from kvorum.ctl.empty_arguments import not_empty
 
 BOOLEANS = dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True)
 BOOLEANS |= dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False)
@@ -29,7 +32,17 @@ class ListOption(click.Option):
 
 
 class GoFlags(click.Command):
-    """A command or group that accepts Go's flag syntax."""
+    """A command or group that accepts Go's flag syntax, and refuses empty arguments."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.params += self.shared_params()
+        for param in self.params:
+            param.type = not_empty(param.type)
+
+    def shared_params(self) -> list[click.Parameter]:
+        """The parameters that it accepts besides its own."""
+        return []
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         plain, off = _plain(ctx, self.params, args, group=isinstance(self, click.Group))

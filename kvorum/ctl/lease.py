@@ -207,9 +207,10 @@ class _WithCommand(Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         after_dashes = args[args.index("--") + 1 :] if "--" in args else []
         rest = super().parse_args(ctx, args)
-        words: list[str] = list(ctx.params.get("words") or ())
-        if len(words) > len(after_dashes) and words[0].startswith("--"):  # a mistyped flag is not the name of a lock
-            raise click.NoSuchOption(words[0], ctx=ctx)
+        name = ctx.params.get("name") or ""
+        is_before_dashes = len(ctx.params.get("command") or ()) >= len(after_dashes)
+        if is_before_dashes and name.startswith("--"):  # a mistyped flag is not the name of a lock
+            raise click.NoSuchOption(name, ctx=ctx)
         return rest
 
 
@@ -220,9 +221,10 @@ class _WithCommand(Command):
     show_default=True,
     help="TTL of the lock's lease in seconds: a crashed holder loses the lock after this time.",
 )
-@click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="LOCKNAME [COMMAND ARG...]")
+@click.argument("name", required=False, metavar="LOCKNAME")
+@click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="[COMMAND ARG...]")
 @with_settings
-def lock(settings: Settings, ttl: int, words: tuple[str, ...]) -> None:
+def lock(settings: Settings, ttl: int, name: str | None, command: tuple[str, ...]) -> None:
     """Acquires the lock LOCKNAME, prints its key, and holds the lock until interrupted. An interruption during the wait
     for the lock is an error.
 
@@ -231,9 +233,8 @@ def lock(settings: Settings, ttl: int, words: tuple[str, ...]) -> None:
     group, as Ctrl-C does. COMMAND has no standard input. It finds the lock's key in the environment variable
     ETCD_LOCK_KEY and the fencing token in ETCD_LOCK_REV.
     """
-    if not words:
+    if name is None:
         raise Failure(Exit.BAD_ARGS, "lock takes a lock name argument and an optional command to execute")
-    name, *command = words
     printer = settings.printer()
     with settings.connected() as client, _handling(_INTERRUPTS, _ignore):
         wanted = Lock(client, os.fsencode(name), ttl, on_lost=_warn_of_loss if command else None)
@@ -255,7 +256,7 @@ def _warn_of_loss(_: Hold) -> None:
     warn("the lock is lost, but the command is still running")
 
 
-def _run(hold: Hold, command: list[str]) -> None:
+def _run(hold: Hold, command: tuple[str, ...]) -> None:
     """Run the command, and then release the lock. Returns only if it has succeeded with the lock held throughout."""
     variables = {"ETCD_LOCK_KEY": hold.key.decode("utf-8", "surrogateescape"), "ETCD_LOCK_REV": str(hold.token)}
     # The command may outlive a hangup, which ends etcdctl and so frees its lock. Under nohup, it inherits SIG_IGN.
@@ -276,15 +277,15 @@ def _run(hold: Hold, command: list[str]) -> None:
 
 @click.command("elect", cls=Command, short_help="Observes and participates in leader election")
 @click.option("--listen", "-l", is_flag=True, help="Do not campaign; print the current leader and each new one.")
-@click.argument("words", nargs=-1, type=Bytes(), metavar="ELECTION-NAME [PROPOSAL]")
+@click.argument("name", required=False, type=Bytes(), metavar="ELECTION-NAME")
+@click.argument("proposal", nargs=-1, type=Bytes(), metavar="[PROPOSAL]")
 @with_settings
-def elect(settings: Settings, listen: bool, words: tuple[bytes, ...]) -> None:
+def elect(settings: Settings, listen: bool, name: bytes | None, proposal: tuple[bytes, ...]) -> None:
     """Campaigns in the election ELECTION-NAME with the value PROPOSAL. After winning, prints the leader key and the
     proposal, and remains the leader until interrupted. An interruption before it has won is an error."""
-    if not 1 <= len(words) <= 2:
+    if name is None or len(proposal) > 1:
         text = "elect takes one election name argument and an optional proposal argument"
         raise Failure(Exit.BAD_ARGS, text)
-    name, *proposal = words
     if listen and proposal:
         raise Failure(Exit.BAD_ARGS, "proposal given but -l is set")
     if not listen and not proposal:

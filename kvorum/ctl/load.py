@@ -1,10 +1,12 @@
 """The `check perf` and `check datascale` commands. Their flags, loads, output and verdicts are etcdctl's.
 
-Both write keys under a prefix that must be empty, and delete them at the end, even if they are interrupted.
+Both write keys under a prefix that must be empty, and delete them at the end, even if they are interrupted. Each run
+adds a random text to the prefix, so that it deletes no key that another client writes meanwhile.
 """
 
 from __future__ import annotations
 
+import secrets
 import statistics
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -33,6 +35,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 DELETED_AT_ONCE = 1000
 """Keys per delete request. One request that deletes very many keys would delay all other requests."""
+RUN_BYTES = 12
+"""The length of the random text that the keys of one run have after the prefix."""
 
 
 class Load(NamedTuple):
@@ -72,7 +76,7 @@ def write(
     """Put random keys.
 
     Args:
-      sizes: the size of a key (without the prefix) and the size of a value, in bytes.
+      sizes: the size of a key (without the user's prefix) and the size of a value, in bytes.
       clients: the maximum number of puts in flight.
       due: called with the elapsed seconds and the number of puts started. Returns how many should have been started by
         now, or None to stop.
@@ -84,7 +88,7 @@ def write(
     begun = 0
     while (wanted := due(monotonic() - began, begun)) is not None:
         for _ in range(min(wanted - begun, clients - client.inflight)):
-            _put(client, prefix.encode() + random.randbytes(8).ljust(sizes[0], b"\0"), value, report)
+            _put(client, prefix.encode() + random.randbytes(8).ljust(sizes[0] - RUN_BYTES, b"\0"), value, report)
             begun += 1
         client.drive(0.001)
     while client.inflight:
@@ -138,17 +142,20 @@ def _chosen(loads: dict[str, Load], name: str) -> Load:
 
 
 @contextmanager
-def _empty_prefix(
+def _own_prefix(
     settings: Settings, client: Client, prefix: str, *, auto_compact: bool, auto_defrag: bool
-) -> Iterator[None]:
-    """Fail if the prefix has keys. On exit, delete the test keys, and compact and defragment if requested."""
+) -> Iterator[str]:
+    """Yield the prefix for this run's keys. On exit, delete them, and compact and defragment if requested.
+
+    Raises Failure if `prefix` has keys.
+    """
     if client.get_prefix(prefix, limit=1):
-        text = f'prefix "{prefix}" has keys. Delete with kvorumctl del --prefix {prefix} first'
-        raise Failure(Exit.INVALID_INPUT, text)
+        raise Failure(Exit.INVALID_INPUT, f'prefix "{prefix}" has keys. Choose another --prefix')
+    own = prefix + secrets.token_hex(RUN_BYTES // 2)
     try:
-        yield
+        yield own
     finally:
-        revision = _delete(client, prefix)
+        revision = _delete(client, own)
     cleanup = replace(settings, has_command_timeout=False)  # a timeout that is set is meant for the test's requests
     if auto_compact:
         print(f"Compacting with revision {revision}")
@@ -192,7 +199,7 @@ def perf(settings: Settings, load: str, prefix: str, auto_compact: bool, auto_de
     chosen = _chosen(PERF, load)
     with (
         settings.connected() as client,
-        _empty_prefix(settings, client, prefix, auto_compact=auto_compact, auto_defrag=auto_defrag),
+        _own_prefix(settings, client, prefix, auto_compact=auto_compact, auto_defrag=auto_defrag) as own,
         progress.bar("Writing") as show,
     ):
 
@@ -200,7 +207,7 @@ def perf(settings: Settings, load: str, prefix: str, auto_compact: bool, auto_de
             show(int(seconds), int(PERF_SECONDS))
             return int(seconds * chosen.limit) if seconds < PERF_SECONDS else None
 
-        report = write(client, prefix, (256, 1024), chosen.clients, due)
+        report = write(client, own, (256, 1024), chosen.clients, due)
     if not verdict(report, chosen.limit):
         raise click.exceptions.Exit(Exit.ERROR)
 
@@ -248,7 +255,7 @@ def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, au
     with (
         settings.connected() as client,
         Connections(settings, settings.command_timeout) as connections,
-        _empty_prefix(settings, client, prefix, auto_compact=auto_compact, auto_defrag=auto_defrag),
+        _own_prefix(settings, client, prefix, auto_compact=auto_compact, auto_defrag=auto_defrag) as own,
     ):
         measured = client.via
         url = client._channel.address
@@ -261,7 +268,7 @@ def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, au
                 show(begun, chosen.limit)
                 return chosen.limit if begun < chosen.limit else None
 
-            report = write(client, prefix, (512, 512), chosen.clients, due)
+            report = write(client, own, (512, 512), chosen.clients, due)
         after = _memory(connections, measured, url, "after")
     report.print_errors()
     if report.errors:

@@ -14,8 +14,9 @@ import click
 
 from kvorum import __version__, errors
 from kvorum._shared.spelling import closest
-from kvorum.ctl import passwords
+from kvorum.ctl import passwords, streams
 from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl.interrupts import signals_as_interrupts
 from kvorum.ctl.options import Group, global_options
 
 API_VERSION = "3.7"
@@ -113,6 +114,9 @@ def cli() -> None:
     as KVORUMCTL_COMMAND_TIMEOUT for --command-timeout. etcdctl's ETCDCTL_ variables are read too, with lower
     precedence. Unlike etcdctl, kvorumctl ignores HTTPS_PROXY and always connects directly.
 
+    An empty argument or KVORUMCTL_ variable is refused, because an unset shell variable leaves one. The exceptions are
+    values, the arguments of a COMMAND, and those to which etcdctl gives a meaning, as in `get "" --prefix`.
+
     \b
     Exit codes: 0 success, 1 error, 2 cannot connect, 3 invalid input, 4 unsupported, 5 interrupted, 6 I/O error,
     128 bad arguments. `grep` has grep's exit codes.
@@ -158,22 +162,27 @@ def main(argv: Sequence[str] | None = None) -> int:
 
         return shell_completion.shell_complete(cli, {}, "kvorumctl", COMPLETE, asked)
     if argv is None:
+        streams.open_missing()
         passwords.hide(args)
         gc.freeze()  # at exit, collecting the imported modules would take a sixth of a command's time
     try:
-        return _run(args)
+        with signals_as_interrupts():
+            code = _run(args)
+            sys.stdout.flush()
+        return code
     except KeyboardInterrupt:
         return 130  # 128 + SIGINT, as in a shell
     except BrokenPipeError:  # the reader closed the pipe, as in `kvorumctl watch | head`
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        streams.drain_output()
         return 141 if _is_grep(args) else Exit.IO  # 128 + SIGPIPE
+    except OSError as error:  # such as a full disk under the output
+        return _print_error(args, Exit.IO, str(error))
 
 
 def _run(args: list[str]) -> int:
     try:
         with cli.make_context("kvorumctl", args) as context:
             cli.invoke(context)
-        sys.stdout.flush()
     except Failure as failure:
         return _print_error(args, failure.code, failure.text)
     except click.exceptions.Exit as end:
@@ -226,7 +235,7 @@ def _is_grep(args: Sequence[str]) -> bool:
 
 
 def _print_error(args: Sequence[str], code: int, text: str) -> int:
-    sys.stdout.flush()
+    streams.drain_output()
     print(f"Error: {text}", file=sys.stderr)
     return 2 if _is_grep(args) else code  # for grep, 1 means that nothing matches
 

@@ -25,7 +25,7 @@ from click.core import ParameterSource
 from kvorum import errors
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
 from kvorum.core.login import Token
-from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, NO_TLS, is_native
+from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, is_native
 from kvorum.ctl import environment, failover, passwords, unsupported_flags
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import LAST_LIST, GoFlags, ListOption
@@ -43,6 +43,7 @@ _ENDPOINTS_GIVEN = "the endpoints are given"
 _TIMEOUT_GIVEN = "the command timeout is given"
 _NEED_KVORUM = {"undo", "diff", "history", "ls", "du", "top", "migrate"}
 _NEED_KVORUM |= {"check health", "backup run", "snapshot rotate", "member replace", "user import"}
+_SECRET_FILES = ("key", "curve_server_key", "curve_client_key", "password_file")
 _WITHOUT_TLS = {"cacert": "", "cert": "", "key": "", "insecure_transport": True, "insecure_skip_tls_verify": False}
 """The values that the TLS flags have on a plaintext connection. Any other value asks for TLS."""
 
@@ -68,8 +69,7 @@ class Settings:
     protocols: Protocols = field(default_factory=Protocols)
     _preferred: list[str] = field(default_factory=list)
     """The endpoints of the last of several --endpoints flags. They are tried first: older releases used only them."""
-    _tls_variables: list[str] = field(default_factory=list)
-    """The environment variables that ask for TLS. Each gets a warning if a HOST:PORT proves to be a native port."""
+    _has_named_endpoints: bool = True
     _login_lock: threading.Lock = field(default_factory=threading.Lock)
 
     @cached_property
@@ -102,12 +102,6 @@ class Settings:
         given = "write_out" in click.get_current_context().meta.get(_FLAGS_GIVEN, ())
         if self.write_out != "simple" and (given or self.write_out not in FORMATS):
             warn(f"--write-out={self.write_out} has no effect on this command")
-
-    def warn_of_unused_tls(self) -> None:
-        """Warn once that the TLS environment variables are ignored, if a HOST:PORT has proved to be a native port."""
-        if any("://" not in text and self.protocols.has_used_native(text) for text in self.endpoints):
-            while self._tls_variables:
-                warn(f"{self._tls_variables.pop(0)} is ignored: {NO_TLS}")
 
     def last_endpoints_only(self) -> Settings:
         """The settings for a single-endpoint command: if --endpoints is repeated, only the last one is used."""
@@ -145,6 +139,8 @@ class Settings:
         Raises Failure if an endpoint or a key file is unusable, or if the login would go to a URL without TLS that the
         user has not given, although the user's endpoints have TLS.
         """
+        if not self._has_named_endpoints:
+            environment.refuse_srv_records(os.environ)
         for endpoint in endpoints:
             if login and self.protocols.is_downgrade(endpoint, self.endpoints):
                 text = f"{endpoint} has no TLS: to send it your credentials anyway, add it to --endpoints"
@@ -186,7 +182,6 @@ class Settings:
                 raise Failure(Exit.ERROR if by_grpc and not self._login else Exit.BAD_CONNECTION, text) from None
             except errors.DeadlineExceeded as error:  # not ambiguous: the command has sent nothing yet
                 raise Failure(Exit.ERROR, error.text) from None
-            self.warn_of_unused_tls()
             if self.debug:
                 print(f"connected to {client.via}", file=sys.stderr)
             yield client
@@ -195,10 +190,9 @@ class Settings:
 class Command(GoFlags):
     """A command that also accepts the global flags, unless it has a flag of the same name."""
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
+    def shared_params(self) -> list[click.Parameter]:
         own = {name for param in self.params for name in param.opts}
-        self.params += [param for param in global_options(top=False) if not own & set(param.opts)]
+        return [param for param in global_options(top=False) if not own & set(param.opts)]
 
 
 class LineCommand(GoFlags):
@@ -214,10 +208,8 @@ class Group(GoFlags, click.Group):
 
     command_class = Command
 
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        if self.name != "kvorumctl":
-            self.params += global_options(top=False)
+    def shared_params(self) -> list[click.Parameter]:
+        return [] if self.name == "kvorumctl" else global_options(top=False)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
@@ -363,18 +355,21 @@ def settings(ctx: click.Context) -> Settings:
     """Build the running command's Settings from the global flags and the environment.
 
     The endpoints come from the first of these: --endpoints or KVORUMCTL_ENDPOINTS, ETCDCTL_ENDPOINTS, the local client
-    port if a flag asks for TLS, the file of the member on this machine, and the default. Environment variables that do
-    not apply to those endpoints, or that kvorumctl does not know, get a warning.
+    port if a flag asks for TLS, the file of the member on this machine, and the default. Environment variables without
+    an effect get a warning.
     """
     values = dict(ctx.find_root().obj)
     given = ctx.meta.get(_FLAGS_GIVEN, set())
+    environment.refuse_mistakes(os.environ, values, overridden=given)
     for text in environment.unused(os.environ, values):
         warn(text)
     protocols = _protocols(values, given, needs_kvorum=ctx.command_path.partition(" ")[2] in _NEED_KVORUM)
+    tls_variables = environment.meant_for_kvorumctl(os.environ, _for_tls(values))
     if ctx.meta.get(_ENDPOINTS_GIVEN):
-        pass
+        protocols.tls_variables = tls_variables
     elif etcdctls := environment.etcdctl_endpoints(os.environ, has_tls=protocols.has_tls):
         values["endpoints"] = etcdctls
+        protocols.tls_variables = tls_variables
     elif protocols.requires_tls:
         values["endpoints"] = [DEFAULT_CLIENT_PORT]
         protocols.is_default = True
@@ -384,15 +379,11 @@ def settings(ctx: click.Context) -> Settings:
         values["endpoints"] = Endpoints().convert(member_settings.get("endpoints") or values["endpoints"], None, None)
         protocols.is_default = not member_settings.get("endpoints")
     protocols.has_curve = bool(values["curve_server_key"])
-    tls_variables = environment.meant_for_kvorumctl(os.environ, _for_tls(values))
-    # All named endpoints are native, so the variables for TLS and etcdctl's token do not apply.
-    if not (protocols.is_default or protocols.requires_tls) and all(map(is_native, values["endpoints"])):
-        for variable in tls_variables:
-            warn(f"{variable} is ignored: {NO_TLS}")
-        if values["auth_jwt_token"] and not ("auth_jwt_token" in given or os.environ.get("KVORUMCTL_AUTH_JWT_TOKEN")):
-            warn("ETCDCTL_AUTH_JWT_TOKEN is ignored: for a native endpoint, set KVORUMCTL_AUTH_JWT_TOKEN")
-            values["auth_jwt_token"] = ""
-        tls_variables = []
+    may_use_grpc = protocols.is_default or protocols.requires_tls or not all(map(is_native, values["endpoints"]))
+    is_own_token = "auth_jwt_token" in given or "KVORUMCTL_AUTH_JWT_TOKEN" in os.environ
+    if values["auth_jwt_token"] and not is_own_token and not may_use_grpc:
+        warn("ETCDCTL_AUTH_JWT_TOKEN is ignored: for a native endpoint, set KVORUMCTL_AUTH_JWT_TOKEN")
+        values["auth_jwt_token"] = ""
     if {"auth_jwt_token", "user"} <= given and values["auth_jwt_token"] and values["user"]:
         raise Failure(Exit.BAD_ARGS, "give either --user or --auth-jwt-token, not both")
     if (values["user"] or protocols.has_curve) and "auth_jwt_token" not in given:  # the variable may be etcdctl's
@@ -401,12 +392,9 @@ def settings(ctx: click.Context) -> Settings:
         _print_settings(values)
     kept = {each.name: values[each.name] for each in fields(Settings) if each.name in values}
     kept["has_command_timeout"] = _TIMEOUT_GIVEN in ctx.meta
-    chosen = Settings(**kept, protocols=protocols, _preferred=ctx.meta.get(LAST_LIST + "endpoints", []))
-    # A HOST:PORT can still turn out to be a native port. warn_of_unused_tls() then reports these variables.
-    if not (protocols.is_default or protocols.has_curve):
-        chosen._tls_variables = tls_variables
-    ctx.call_on_close(chosen.warn_of_unused_tls)  # for the commands that do not use connected()
-    return chosen
+    is_named = _ENDPOINTS_GIVEN in ctx.meta or bool(os.environ.get("ETCDCTL_ENDPOINTS"))
+    preferred = ctx.meta.get(LAST_LIST + "endpoints", [])
+    return Settings(**kept, protocols=protocols, _preferred=preferred, _has_named_endpoints=is_named)
 
 
 def _protocols(values: dict[str, Any], given: set[str], *, needs_kvorum: bool) -> Protocols:
@@ -415,9 +403,6 @@ def _protocols(values: dict[str, Any], given: set[str], *, needs_kvorum: bool) -
     `given` names the flags on the command line: only those make TLS mandatory. With `needs_kvorum`, a server that lacks
     kvorum's own methods is refused.
     """
-    for name in ("cert", "key", "cacert"):
-        if name in given and not values[name]:  # an unset shell variable must not turn TLS off
-            raise Failure(Exit.BAD_ARGS, f"empty string is passed to --{name} option")
     options = GrpcOptions(
         Tls(values["cacert"], values["cert"], values["key"], verify=not values["insecure_skip_tls_verify"]),
         values["keepalive_time"],
@@ -437,6 +422,8 @@ def _for_tls(values: dict[str, Any]) -> set[str]:
 
 def _print_settings(values: dict[str, Any]) -> None:
     shown = values | {name: "***" for name in ("password", "auth_jwt_token") if values[name]}
+    secret_files = (name for name in _SECRET_FILES if values[name])
+    shown |= {name: "***" for name in secret_files if not os.path.exists(values[name])}  # it may be the secret itself
     shown |= {"user": values["user"].partition(":")[0], "endpoints": ",".join(values["endpoints"])}
     for name, value in sorted(shown.items()):
         print(f"{environment.variables(name)[0]}={value}", file=sys.stderr)

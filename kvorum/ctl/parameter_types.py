@@ -61,4 +61,9 @@ class Endpoints(click.ParamType[list[str]]):
     name = "endpoints"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> list[str]:
-        return value if isinstance(value, list) else [e.strip() for e in str(value).split(",") if e.strip()]
+        if isinstance(value, list):
+            return value
+        endpoints = [text.strip() for text in str(value).split(",") if text.strip()]
+        if not endpoints:
+            self.fail(f"{value!r} names no endpoint", param, ctx)
+        return endpoints

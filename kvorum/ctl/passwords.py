@@ -48,8 +48,8 @@ def from_file(path: str) -> str:
             content = file.read(_FILE_BYTES_MAX)
         is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         password = content.decode("utf-16" if is_utf16 else "utf-8-sig").rstrip("\r\n")
-    except OSError as error:
-        raise Failure(Exit.BAD_ARGS, f"--password-file {path}: {error.strerror}") from None
+    except OSError as error:  # the path is not shown, because it may be the password itself
+        raise Failure(Exit.BAD_ARGS, f"--password-file: {error.strerror}") from None
     except UnicodeError:
         raise Failure(Exit.BAD_ARGS, f"--password-file {path}: expected text in UTF-8") from None
     if not password:
@@ -68,20 +68,17 @@ def confirmed(name: str) -> str:
 
 
 def word() -> str:
-    """Read a new password: the first word of the next line of standard input, as in etcdctl.
+    """Read a new password: the word on the next line of standard input, as in etcdctl.
 
-    Warns if the password is empty, or is only a part of the line.
+    Raises Failure if the line has no word or several, where etcdctl would set an empty or a shortened password.
     """
-    line = _line()
-    password = next(iter(re.findall(f"[^{go_format.SPACE}]+", line)), "")
-    if not password:
-        warn("the password is EMPTY, because the first line of standard input has no word")
-    elif password != line:
-        warn(
-            "the password is only the FIRST WORD on standard input, without white space, as with etcdctl. To use the "
-            "whole line, omit --interactive=false and send the line twice"
-        )
-    return password
+    words = re.findall(f"[^{go_format.SPACE}]+", _line())
+    if not words:
+        raise Failure(Exit.BAD_ARGS, "empty password: the first line of standard input has no word")
+    if len(words) > 1:
+        text = "with --interactive=false, a password cannot contain white space. Omit the flag, and send the line twice"
+        raise Failure(Exit.BAD_ARGS, text)
+    return str(words[0])
 
 
 def hide(args: Sequence[str]) -> None:

@@ -10,15 +10,12 @@ import base64
 import hashlib
 import json
 import os
-import signal
 import sys
 import tempfile
-import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from time import monotonic
 from typing import Any, NamedTuple, TextIO
 
 import click
@@ -50,11 +47,6 @@ A longer list goes into a file, because a terminal's line holds 4,096 bytes.
 _PUTS = ("create", "update")
 SETTLE_SECONDS = 3.0
 """How long a command that has failed or been interrupted tries to find out whether its last transaction took effect."""
-CLEAN_UP_SECONDS = 1.0
-"""How long SIGTERM and SIGHUP are ignored once a command begins to clean up, so that it can remove its plan file.
-
-The time is limited so that a later signal can still end a command that hangs on blocked output.
-"""
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
 dry_run_option = click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
@@ -311,52 +303,6 @@ def revert_of(plan: Plan) -> Revert:
     return Revert(command, "\n".join(lines))
 
 
-class _Terminated(KeyboardInterrupt):
-    """Raised on SIGTERM or SIGHUP. Its argument is the signal's number."""
-
-
-@contextmanager
-def signals_as_interrupts() -> Iterator[ExitStack]:
-    """Turn SIGTERM and SIGHUP into a KeyboardInterrupt, so that the block can clean up. Then they end the process.
-
-    To protect the clean-up, they are ignored for CLEAN_UP_SECONDS after the first one. They are also ignored for that
-    long after the yielded context manager exits, so the caller wraps its work in that. This covers a terminal that is
-    closed: the read at the prompt fails first, and SIGHUP arrives during the clean-up.
-    """
-    ignored_until = 0.0
-
-    def ignore() -> None:
-        nonlocal ignored_until
-        ignored_until = monotonic() + CLEAN_UP_SECONDS
-
-    interruptible = ExitStack()
-    interruptible.callback(ignore)
-    if threading.current_thread() is not threading.main_thread():
-        yield interruptible
-        return
-    known = [number for number in signal.Signals if number.name in ("SIGTERM", "SIGHUP")]  # Windows has no SIGHUP
-    # Leave a signal alone if it is ignored, as under nohup, or already has a handler.
-    numbers = [number for number in known if signal.getsignal(number) == signal.SIG_DFL]
-
-    def interrupt(number: int, _: object) -> None:
-        if monotonic() >= ignored_until:
-            ignore()
-            raise _Terminated(number)
-
-    for number in numbers:
-        signal.signal(number, interrupt)
-    try:
-        try:
-            yield interruptible
-        finally:
-            for number in numbers:
-                signal.signal(number, signal.SIG_DFL)
-    except _Terminated as terminated:
-        if terminated.args[0] in numbers:  # otherwise an enclosing block has caught the signal
-            signal.raise_signal(terminated.args[0])
-        raise
-
-
 def _settle(plan: Plan) -> None:
     """If the outcome of the plan's last transaction is unknown, try for SETTLE_SECONDS to find it out and record it.
 
@@ -406,20 +352,17 @@ def apply(
                 return f" Of the written keys, {count} changed since."
         return ""
 
-    with signals_as_interrupts():
-        try:
-            with progress.bar(wording.activity) as update:
-                plan.apply(
-                    skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, f"{done} keys")
-                )
-        except errors.KvorumError as error:
-            _settle(plan)
-            way_on = f"{changed_since()} {after_conflict(error)}" if isinstance(error, Conflict) else f" {resume}."
-            raise Failure(Exit.ERROR, f"{error.text}\n{status()}.{way_on}{way_back()}") from None
-        except KeyboardInterrupt:
-            _settle(plan)
-            print(f"\nInterrupted. {resume}.{way_back()}", file=sys.stderr, flush=True)
-            raise
+    try:
+        with progress.bar(wording.activity) as update:
+            plan.apply(skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, f"{done} keys"))
+    except errors.KvorumError as error:
+        _settle(plan)
+        way_on = f"{changed_since()} {after_conflict(error)}" if isinstance(error, Conflict) else f" {resume}."
+        raise Failure(Exit.ERROR, f"{error.text}\n{status()}.{way_on}{way_back()}") from None
+    except KeyboardInterrupt:
+        _settle(plan)
+        print(f"\nInterrupted. {resume}.{way_back()}", file=sys.stderr, flush=True)
+        raise
 
 
 def _exceptions(plan: Plan) -> Iterator[Change]:

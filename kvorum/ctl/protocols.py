@@ -6,15 +6,19 @@ a client may have to try both. kvorum.core.protocols decides which may be tried.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from kvorum.core.client_urls import TLS_SCHEMES, Chosen, ClientUrl, NativeFirst
-from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, ProtocolRule
+from kvorum.core.endpoints import parse
+from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, ProtocolRule, is_native
+from kvorum.keys import is_loopback
 from kvorum.overview.addresses import PIN
 
 
 @dataclass
 class Protocols(ProtocolRule):
+    tls_variables: list[str] = field(default_factory=list)
+    """The environment variables that ask for TLS, if the user has named the endpoints."""
     _chosen: dict[str, str] = field(default_factory=dict)
 
     def endpoint(self, text: str) -> str:
@@ -38,11 +42,6 @@ class Protocols(ProtocolRule):
             return False
         used = [address for one in given if (address := self._address(one))]
         return bool(used) and all(address.startswith(TLS_SCHEMES) for address in used)
-
-    def has_used_native(self, text: str) -> bool:
-        """Whether this endpoint, whose form allows both protocols, has turned out to speak the native one."""
-        chosen = self._chosen.get(text)
-        return isinstance(chosen, NativeFirst) and chosen.is_native is True
 
     def shown(self, text: str) -> str:
         """The endpoint as the output shows it.
@@ -68,7 +67,8 @@ class Protocols(ProtocolRule):
             chosen = self.choose(text)
         else:
             address, _, member = text.partition(PIN)
-            chosen = self.choose(_plain_address(address), int(member or "0", 16))
+            address = _plain_address(address)
+            chosen = self._rule_for(address).choose(address, int(member or "0", 16))
         if isinstance(chosen, ClientUrl):
             # Importing this at the top would slow down every command. Importing it when the client connects would
             # count towards --dial-timeout.
@@ -77,6 +77,20 @@ class Protocols(ProtocolRule):
             if chosen.startswith(TLS_SCHEMES):
                 tls_context(self.options.tls)
         return chosen
+
+    def _rule_for(self, address: str) -> ProtocolRule:
+        """The rule for one address. A TLS variable keeps HOST:PORT of another machine from being reached in plain text.
+
+        Raises ValueError if that is evidently a native port.
+        """
+        if not self.tls_variables or self.has_curve or "://" in address or is_loopback(parse([address])[0]):
+            return self
+        if is_native(address):
+            raise ValueError(
+                f"{self.tls_variables[0]} asks for TLS, which the native port {address} does not have. Use a client "
+                f"URL or CURVE keys. To connect without encryption, name the endpoint tcp://{address}"
+            )
+        return replace(self, requires_tls=True)
 
 
 def _plain_address(text: str) -> str:

@@ -18,6 +18,7 @@ from kvorum._shared.values.difference import LINE_BYTES
 from kvorum.core.interfaces import SyncClient
 from kvorum.ctl import advice, archives, plan_checks, plans, saved_plans
 from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.interrupts import begin_clean_up
 from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, prefix_words, selection
 from kvorum.ctl.moments import Moment, RevisionOrTime, announce
 from kvorum.ctl.options import Settings, with_settings
@@ -209,7 +210,7 @@ def undo(
     if options["to_time"] is not None:
         times.announce("--to-time", options["to_time"])
     with_values = plans.may_show_values(sys.stdout, yes=yes, with_diff=with_diff)
-    with settings.connected() as client, plans.signals_as_interrupts() as interruptible, ExitStack() as stack:
+    with settings.connected() as client, ExitStack() as stack:
         cluster_id = client.hello().header.cluster_id
         path = options["state_file"] or plans.state_file("undo", cluster_id, keys, reverted)
         # A dry run uses the state file only to show an unfinished undo. Otherwise its plan is temporary.
@@ -225,7 +226,8 @@ def undo(
                 plan = client.plan_undo(keys.key, exact=keys.exact, **options)
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
-        with plan, interruptible:
+        with plan, ExitStack() as ending:
+            ending.callback(begin_clean_up)
             if plan._selects_nothing:
                 raise _nothing_selected(out, keys, reverted, plan.revision)
             if not force:

@@ -11,7 +11,7 @@ from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum.ctl import go_format, passwords
-from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, with_settings
 from kvorum.ctl.parameter_types import Bytes
 from kvorum.ctl.printer import Printer
@@ -113,15 +113,17 @@ def add(settings: Settings, words: tuple[str, ...], interactive: bool, given: st
     printer = _printer(settings)
     password = given
     if no_password and given:
-        warn("--new-user-password has no effect with --no-password")
+        raise Failure(Exit.BAD_ARGS, "give either --new-user-password or --no-password, not both")
     if not (no_password or given):
         name, colon, password = name.partition(":")
         if colon and not name:
             raise Failure(Exit.BAD_ARGS, "empty user name is not allowed")
+        if colon and not password:
+            raise Failure(Exit.BAD_ARGS, "empty password: give one after the colon, or use NAME --no-password")
         if not colon:
             password = _new_password(name, interactive)
     with settings.connected() as client:
-        answer = client.add_user(name, "" if no_password else password, no_password=no_password)
+        answer = client.add_user(name, password, no_password=no_password)
     printer.answer(answer, f"User {name} created")
 
 
@@ -178,8 +180,10 @@ def import_users(settings: Settings, filename: tuple[Path, ...]) -> None:
                 client.grant_permission(name, *permission)
         for name, user in users.items():
             try:
-                # Without a hash nobody can log in, whatever the user's options say.
-                client.add_user(name, no_password=user.options.no_password or not user.password, hash=user.password)
+                if user.options.no_password or not user.password:  # without a hash, nobody can log in
+                    client.add_user(name, no_password=True)
+                else:
+                    client.add_user(name, hash=user.password)
             except errors.UserExists:
                 existed += 1
             except errors.Refused as error:  # a hash that can't be used

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import time
+from pathlib import Path
 
 import pytest
 
@@ -10,6 +12,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.ctl import check, load
 from kvorum.wire import Method, Record
+from tests.backup.archived import Archived
 from tests.client.fake import Answer, FakeNode, Store
 from tests.support.ctl import Start, ctl
 
@@ -34,6 +37,25 @@ def test_an_election_is_no_problem_unless_it_lasts(start: Start, monkeypatch: py
     command = f"--endpoints={start(handle).address}", "check", "health"
     assert b"There is no leader" not in ctl(*command)[1]
     assert b"There is no leader" in ctl(*command)[1]
+
+
+@pytest.mark.parametrize("damage", ["lost old changes", "altered snapshot", "altered changes"])
+def test_a_damaged_archive_is_a_problem(tmp_path: Path, damage: str) -> None:
+    archived = Archived(tmp_path, start=int(time.time()))
+    snapshots, segments = [], []
+    for _ in range(3):
+        snapshots.append(archived.snapshot())
+        for _ in range(2):
+            archived.put(b"k")
+            segments += archived.segments()
+    assert list(check._backup_problems(str(tmp_path), 7)) == []
+    if damage == "lost old changes":
+        segments[0].unlink()
+    else:
+        path = snapshots[-1] if damage == "altered snapshot" else segments[-1]
+        path.write_bytes(path.read_bytes()[::-1])
+    (problem,) = check._backup_problems(str(tmp_path), 7)
+    assert problem.what.startswith("The archive is damaged")
 
 
 @pytest.mark.integration
@@ -108,5 +130,5 @@ def test_a_prefix_with_keys_is_refused_and_kept(node: FakeNode) -> None:
     node.store.kvs[b"p/1"] = pb.KeyValue(key=b"p/1")
     code, out, err = ctl(f"--endpoints={node.address}", "check", "perf", "--prefix=p/")
     assert (code, out) == (3, b"")
-    assert err == b'Error: prefix "p/" has keys. Delete with kvorumctl del --prefix p/ first\n'
+    assert err == b'Error: prefix "p/" has keys. Choose another --prefix\n'
     assert list(node.store.kvs) == [b"p/1"]

@@ -141,6 +141,10 @@ def test_it_works(run: Run, line: str, out: str) -> None:
         ("get a -w yaml", "unsupported output format"),
         ("downgrade cancel -w fields", "not supported as output format"),
         ("lock --tll=5 name", "No such option '--tll=5'"),
+        ("KVORUMCTL_PASWORD=secret get a", "Did you mean KVORUMCTL_PASSWORD?"),
+        ("user add u --no-password --new-user-password=secret", "either --new-user-password or --no-password"),
+        ("user add u:", "empty password"),
+        ("get a --endpoints=,", "names no endpoint"),
         ("KVORUMCTL_WATCH_KEY=a watch b", "conflicting environment key"),
         ("ETCDCTL_WATCH_RANGE_END=a watch", "ETCDCTL_WATCH_KEY is empty"),
     ],
@@ -154,12 +158,9 @@ def test_it_is_refused(run: Run, line: str, reason: str) -> None:
 @pytest.mark.parametrize(
     ("line", "warning"),
     [
-        ("ETCDCTL_CACERT=secret get a", "ETCDCTL_CACERT is ignored: kvorum's own protocol has CURVE"),
-        ("ETCDCTL_INSECURE_TRANSPORT=false get a", "ETCDCTL_INSECURE_TRANSPORT is ignored"),
         ("ETCDCTL_AUTH_JWT_TOKEN=secret get a", "ETCDCTL_AUTH_JWT_TOKEN is ignored"),
         ("ETCDCTL_DISCOVERY_SRV=secret get a", "ETCDCTL_DISCOVERY_SRV is ignored"),
-        ("KVORUMCTL_PASWORD=secret get a", "KVORUMCTL_PASWORD is ignored: kvorumctl has no such variable"),
-        ("user add u --no-password --new-user-password=secret", "--new-user-password has no effect"),
+        ("ETCDCTL_PASWORD=secret get a", "ETCDCTL_PASWORD is ignored: kvorumctl has no such variable"),
         ("migrate --from=ftp://x --hold=1s", "--hold has no effect without --finish"),
         ("migrate --from=ftp://x --insecure-skip-tls-verify", "--insecure-skip-tls-verify has no effect"),
     ],
@@ -182,6 +183,13 @@ def test_srv_records_in_the_environment_stop_no_command(monkeypatch: pytest.Monk
     err = ctl("snapshot", "status", "missing")[2]  # uses no endpoint, whatever happens
     assert err.startswith(b"Warning: ETCDCTL_DISCOVERY_SRV is ignored")
     assert b"No such file" in err
+
+
+def test_srv_records_in_the_environment_do_not_lead_to_the_default_endpoint(monkeypatch) -> None:
+    monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", "example.test")
+    monkeypatch.setattr(options, "Client", lambda *_, **__: pytest.fail("it connects"))
+    code, _, err = ctl("put", "a", "b")
+    assert (code, b"name the endpoints with --endpoints" in err) == (Exit.BAD_FEATURE, True)
 
 
 def test_a_key_to_watch_overrides_etcdctls_variable(

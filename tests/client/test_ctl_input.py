@@ -103,27 +103,17 @@ def test_arguments_keep_their_bytes_in_a_latin_1_locale(node: FakeNode, monkeypa
 @pytest.mark.parametrize(
     ("command", "message"), [("add", pb.AuthUserAddRequest), ("passwd", pb.AuthUserChangePasswordRequest)]
 )
-@pytest.mark.parametrize(
-    ("typed", "password", "warning"),
-    [
-        (b"secret", "secret", b""),
-        (b"secret\n", "secret", b""),
-        (b"secret\r\n", "secret", b""),
-        (b"correct horse\n", "correct", b"FIRST WORD"),
-        (b"a\xc2\xa0b\n", "a", b"FIRST WORD"),
-        (b" secret\n", "secret", b"FIRST WORD"),
-        (b"secret\t\n", "secret", b"FIRST WORD"),
-        (b"", "", b"EMPTY"),
-        (b" \n", "", b"EMPTY"),
-        (b"\nsecret\n", "", b"EMPTY"),
-    ],
-)
-def test_new_password_is_etcdctls_with_a_warning_if_shortened_or_empty(
-    node: FakeNode, command, message, typed, password, warning
-) -> None:
-    _, _, err = ctl(f"--endpoints={node.address}", "user", command, "ada", "--interactive=false", stdin=typed)
-    assert message.FromString(node.batches[-1][-1].payload).password == password
-    assert (warning in err, b"Warning" in err) == (True, bool(warning))
+@pytest.mark.parametrize("typed", [b"secret", b"secret\n", b"secret\r\n", b" secret\n", b"secret\t\n"])
+def test_new_password_is_etcdctls(node: FakeNode, command, message, typed) -> None:
+    ctl(f"--endpoints={node.address}", "user", command, "ada", "--interactive=false", stdin=typed)
+    assert message.FromString(node.batches[-1][-1].payload).password == "secret"
+
+
+@pytest.mark.parametrize("command", ["add", "passwd"])
+@pytest.mark.parametrize("typed", [b"correct horse\n", b"a\xc2\xa0b\n", b"", b" \n", b"\nsecret\n"])
+def test_new_password_is_neither_shortened_nor_empty(node: FakeNode, command, typed) -> None:
+    code, _, _ = ctl(f"--endpoints={node.address}", "user", command, "ada", "--interactive=false", stdin=typed)
+    assert (code, node.batches) == (128, [])
 
 
 @pytest.mark.integration

@@ -256,11 +256,26 @@ def test_with_a_tls_variable_a_client_port_needs_tls(node, files, monkeypatch, v
         assert ctl(*PATIENT, f"--endpoints=http://{port.authority}", "put", "a", "b") == (0, b"OK\n", b"")
 
 
-@pytest.mark.parametrize("command", ["put a b", "endpoint status"])
-def test_a_native_port_with_another_number_gets_the_warning_too(node, files, monkeypatch, command):
+def test_a_tls_variable_does_not_keep_a_command_from_a_native_port_on_loopback(node, files, monkeypatch):
     monkeypatch.setenv("ETCDCTL_CACERT", files.ca_file)
-    code, _, err = ctl(*PATIENT, f"--endpoints={authority(node.address)}", *command.split())
-    assert (code, err.count(b"Warning: ETCDCTL_CACERT is ignored")) == (0, 1)
+    assert ctl(*PATIENT, f"--endpoints={authority(node.address)}", "put", "a", "b") == (0, b"OK\n", b"")
+
+
+@pytest.mark.parametrize("variable", ["ETCDCTL_CACERT", "KVORUMCTL_CACERT"])
+def test_with_a_tls_variable_another_machine_is_not_reached_in_plain_text(files, monkeypatch, variable):
+    chosen = []
+
+    def record(endpoints, **_):
+        chosen.extend(endpoints)
+        raise ValueError("not connected")
+
+    monkeypatch.setenv(variable, files.ca_file)
+    monkeypatch.setattr("kvorum.ctl.options.Client", record)
+    err = ctl("--endpoints=db.test:2381", "get", "a")[2].decode()
+    assert (chosen, f"{variable} asks for TLS" in err) == ([], True)
+    for endpoint in ("db.test:12381", err.split()[-1]):
+        ctl(f"--endpoints={endpoint}", "get", "a")
+    assert chosen == ["https://db.test:12381", "tcp://db.test:2381"]
 
 
 def test_host_and_port_reach_a_server_without_http_1(server):

@@ -113,12 +113,11 @@ SESSION: list[str | tuple[str, bytes]] = [
 ]
 
 
-TWO_WORDS = b"pw more\n"
 USERS: list[str | tuple[str, bytes]] = [
     ("user add x", b"a\na\n"),
     ("user add y", b"a\nb\n"),
     ("user add y", b""),
-    ("user add y --interactive=false", TWO_WORDS),
+    ("user add y --interactive=false", b" pw \n"),
     "user add z:pw:1",
     "user add x --new-user-password=pw",
     "user add n --no-password",

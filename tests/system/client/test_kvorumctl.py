@@ -21,7 +21,7 @@ import pytest
 from tests.support import etcds
 from tests.support.children import Child
 from tests.support.ctl import argument
-from tests.system.client.ctl_sessions import SESSION, TWO_WORDS, USERS
+from tests.system.client.ctl_sessions import SESSION, USERS
 from tests.system.harness.cluster import ROOT, Cluster
 from tests.system.harness.commands import (
     Printed,
@@ -69,9 +69,6 @@ def test_the_same_commands_print_the_same_and_exit_alike(
         ours = kvorumctl(cluster.endpoint(0), *words, stdin=stdin)
         if command.endswith("protobuf"):  # the header's ids are in the bytes
             theirs, ours = (printed._replace(out=str("\x01" in printed.out)) for printed in (theirs, ours))
-        if stdin == TWO_WORDS:  # etcdctl cuts the password silently
-            assert ours.err.startswith("Warning: the password is only the FIRST WORD"), ours
-            ours = ours._replace(err=ours.err.partition("\n")[2])
         if ours != theirs:
             differences.append((command, theirs, ours))
     assert differences == [], "\n".join(map(str, differences))
@@ -352,7 +349,6 @@ LOCKS = [
     "lock m -- sh -c 'echo $ETCD_LOCK_KEY; exit 7'",
     "lock m sh -- -c 'kill -9 $$'",
     "lock m/ -- sh -c 'echo $ETCD_LOCK_KEY'",
-    'lock "" true',
     "lock m no-such-command",
     "lock m ./no-such-command",
     "lock m --ttl 0 true",
