@@ -34,8 +34,8 @@ if EXTERNAL:
     DRIVERS["external"] = EXTERNAL
     LANGUAGES = ("python", "external")
 _NEEDS = {
-    "node": ("Node 18.18 and npm", ("node", "npm"), NODE / "build" / "driver" / "driver.js"),
-    "java": ("JDK 17 and Maven", ("java", "javac", "javap"), JAVA / "target" / "kvorum.jar"),
+    "node": ("Node 26 and npm", ("node", "npm"), NODE / "build" / "driver" / "driver.js"),
+    "java": ("JDK 25 and Maven 3.10", ("java", "javac", "javap"), JAVA / "target" / "kvorum.jar"),
 }
 
 

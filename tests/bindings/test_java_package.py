@@ -30,7 +30,7 @@ OUTPUTS = {
 PROJECT = """<project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>example</groupId><artifactId>example</artifactId><version>1</version>
-  <properties><maven.compiler.release>17</maven.compiler.release></properties>
+  <properties><maven.compiler.release>25</maven.compiler.release></properties>
   <dependencies>{dependency}</dependencies>
 </project>"""
 
@@ -93,7 +93,7 @@ def test_the_programs_run_with_the_jar(tmp_path: Path, names: list[str]) -> None
 def test_the_programs_run_beside_other_versions_of_protobuf(tmp_path: Path, version: str) -> None:
     """C20: the first 3.25, the first 4 that loads code generated for 3, and a recent one."""
     require("java")
-    copy = ["org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy", f"-DoutputDirectory={tmp_path}"]
+    copy = ["org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy", f"-DoutputDirectory={tmp_path}"]
     artifact = f"-Dartifact=com.google.protobuf:protobuf-java:{version}"
     run(["mvn", "-B", "-q", *copy, artifact], tmp_path, seconds=600, MAVEN_OPTS=" ".join(QUICK_JVM))
     compile_and_run(tmp_path, tmp_path / f"protobuf-java-{version}.jar", list(OUTPUTS))
@@ -115,6 +115,8 @@ def test_the_artifact_installs_into_an_empty_maven_project(tmp_path: Path) -> No
         run(["mvn", *options, *arguments], folder, seconds=600, MAVEN_OPTS=" ".join(QUICK_JVM))
 
     plugins = "org.apache.maven.plugins:maven"
-    maven(installing, f"{plugins}-install-plugin:3.1.3:install-file", f"-Dfile={JAR}", f"-DpomFile={JAVA / 'pom.xml'}")
-    maven(tmp_path, f"{plugins}-compiler-plugin:3.13.0:compile", f"{plugins}-dependency-plugin:3.8.1:copy-dependencies")
+    maven(installing, f"{plugins}-install-plugin:3.2.0:install-file", f"-Dfile={JAR}", f"-DpomFile={JAVA / 'pom.xml'}")
+    maven(
+        tmp_path, f"{plugins}-compiler-plugin:3.16.0:compile", f"{plugins}-dependency-plugin:3.11.0:copy-dependencies"
+    )
     run_programs([tmp_path / "target" / "classes", tmp_path / "target" / "dependency" / "*"], tmp_path, list(OUTPUTS))

@@ -15,7 +15,7 @@ DRIVERS = Path(__file__).with_name("drivers")
 JETCD_VERSIONS = ("0.7.7", "0.8.6")
 WITHOUT_RESUMPTION = ("grpcio", "JSON")
 """These know nothing of etcd, so they leave the resumption of a watch to the application."""
-COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 
 
 def commands() -> dict[str, list[str]]:
