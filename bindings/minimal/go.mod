@@ -1,6 +1,6 @@
 module kvorum/bindings/minimal
 
-go 1.23
+go 1.27
 
 require (
 	github.com/pebbe/zmq4 v1.4.0

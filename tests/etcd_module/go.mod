@@ -1,7 +1,7 @@
 // The versions of etcd's programs and of its test suite that tests/etcd_build.py builds.
 module kvorum/tests/etcd_module
 
-go 1.26.0
+go 1.27
 
 require go.etcd.io/etcd/server/v3 v3.7.5
 

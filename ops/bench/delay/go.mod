@@ -1,3 +1,3 @@
 module kvorum/ops/bench/delay
 
-go 1.26.0
+go 1.27

@@ -1,6 +1,6 @@
 module kvorum/tests/system/realclients/apiserver
 
-go 1.26.0
+go 1.27
 
 require k8s.io/kubernetes v1.37.3
 
