@@ -32,9 +32,10 @@ ZMTP_SOURCES = (
     "zmtp_write.c",
 )
 EDGE_SOURCES = (*sorted(path.name for path in HERE.glob("src/edge/edge*.c")), *TLS_SOURCES)
-FLAGS = ["-std=gnu11", "-O2", "-g", "-fwrapv", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "-pthread"]
+FLAGS = ["-std=gnu2x", "-O2", "-g", "-fwrapv", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "-pthread"]
 """The flags of the C compiler.
 
+gnu2x is C23, in the spelling that the GCC 12 of Debian 12 accepts too.
 They lack -Werror: a newer compiler's warning must not fail an installation. tests/native/test_warnings.py adds it.
 -fwrapv and -DNDEBUG are among Python's own flags, which setuptools drops if $CFLAGS is set.
 """

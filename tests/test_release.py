@@ -24,7 +24,7 @@ def tree(tmp_path_factory):
     root = tmp_path_factory.mktemp("a tree")
     (root / "bin").mkdir()
     (root / "libexec").mkdir()
-    flags = ["-std=gnu11", "-O2", "-Wall", "-Wextra", "-Werror", "-fsanitize=address,undefined", "-Wl,-rpath,/build"]
+    flags = ["-std=gnu2x", "-O2", "-Wall", "-Wextra", "-Werror", "-fsanitize=address,undefined", "-Wl,-rpath,/build"]
     subprocess.run(["gcc", *flags, places.HERE / "launcher.c", "-o", root / "bin/kvorum"], check=True)
     (root / "libexec/python").write_text('#!/bin/sh\nprintf "%s\\n" "$@"\n')
     (root / "libexec/python").chmod(0o755)

@@ -40,7 +40,7 @@ def compile_target(target: Target, program: Path) -> str | None:
     if shutil.which("clang") is None:
         return "clang is not installed"
     sources = [*(f"-I{folder}" for folder in INCLUDE_DIRS), *(C_FILES[name] for name in target.sources)]
-    flags = ["-std=gnu11", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-fno-sanitize-recover=all", "-rdynamic"]
+    flags = ["-std=gnu2x", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-fno-sanitize-recover=all", "-rdynamic"]
     libraries = [f"-l{name}" for name in target.libraries]
     command = ["clang", *flags, "-fsanitize=fuzzer,address,undefined", "-o", str(program), *sources, *libraries]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

@@ -40,7 +40,7 @@ int main(int count, char **names) {
 
 
 SANITIZERS = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
-FLAGS = ["-std=gnu11", *(f"-I{folder}" for folder in INCLUDE_DIRS), "-O0", "-g1", "-rdynamic", *SANITIZERS]
+FLAGS = ["-std=gnu2x", *(f"-I{folder}" for folder in INCLUDE_DIRS), "-O0", "-g1", "-rdynamic", *SANITIZERS]
 
 
 def compiled(source: Path, into: Path) -> Path:

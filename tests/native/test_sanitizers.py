@@ -30,7 +30,7 @@ LEVEL = "-O0"
 @pytest.mark.parametrize("build", BUILDS)
 def test_the_c_tests_pass_under_sanitizers(tmp_path: Path, build: str) -> None:
     """The shipped code, with every warning an error: no sanitizer reports anything, and nothing is leaked."""
-    flags = ["-std=gnu11", LEVEL, "-g1", "-Wall", "-Wextra", "-Werror", "-fno-omit-frame-pointer", *BUILDS[build]]
+    flags = ["-std=gnu2x", LEVEL, "-g1", "-Wall", "-Wextra", "-Werror", "-fno-omit-frame-pointer", *BUILDS[build]]
     sources = ["tests/native/wal_test.c", *SOURCES]
 
     def make(folder: Path) -> None:

@@ -51,9 +51,9 @@ def test_the_systems_compiler_has_no_warning(compiler: str) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.skipif(not conda.available(), reason="GCC 15 and OpenSSL 4 come from conda-forge, by micromamba")
-def test_gcc_15_has_no_warning_with_the_headers_of_openssl_4(tmp_path: Path) -> None:
-    tools = conda.create(tmp_path / "tools", f"gcc_impl_{conda.platform()}=15", "openssl=4")
+@pytest.mark.skipif(not conda.available(), reason="GCC 16 and OpenSSL 4 come from conda-forge, by micromamba")
+def test_gcc_16_has_no_warning_with_the_headers_of_openssl_4(tmp_path: Path) -> None:
+    tools = conda.create(tmp_path / "tools", f"gcc_impl_{conda.platform()}=16", "openssl=4")
     (compiler,) = tools.glob("bin/*-linux-gnu-gcc")
     (tmp_path / "include").mkdir()
     (tmp_path / "include/openssl").symlink_to(tools / "include/openssl")
