@@ -14,8 +14,8 @@ OPTIMIZED := CFLAGS="-O2 $$CFLAGS"
 # Where Python may not keep its bytecode, each process of a node spends half a second compiling its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
-# ops/develop.sh puts Go there if the machine's is missing or too old.
-export PATH := $(CURDIR)/.venv/go/bin:$(PATH)
+# ops/develop.sh puts Go, Node, Java and Maven there if the machine's are missing or too old.
+export PATH := $(CURDIR)/build/tools/bin:$(PATH)
 
 .PHONY: help up compile down dashboards dashboards-down check test tests integration coverage lint bindings binding-tools soak fuzz bench lock proto docs pictures site dist deb image wheel deploy clean
 .PHONY: quick-build available-bindings collect-test collect-integration test-tools integration-tools soak-tools

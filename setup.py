@@ -44,29 +44,29 @@ FOLDERS = ("kvorum", "cluster", "storage", "native")
 
 CLIENT_NEEDS = [
     "click>=8.4.1",
-    "google-crc32c>=1.6",
+    "google-crc32c>=1.8",
     "h2>=4.1",
     "prometheus-client>=0.20",
-    "protobuf>=5.29",
-    "pyyaml>=6.0",
-    "pyzmq>=26.0",
-    "setproctitle>=1.3.2",
+    "protobuf>=6.31.1",
+    "pyyaml>=6.0.3",
+    "pyzmq>=27.0",
+    "setproctitle>=1.3.7",
 ]
 NODE_NEEDS = [
     "bcrypt>=4.1.1",
-    "cffi>=1.16",
+    "cffi>=2.0",
     "cryptography>=42",
     "dnspython>=2.4",
     "h11>=0.14",
     "opentelemetry-exporter-otlp-proto-grpc>=1.36",
     "opentelemetry-sdk>=1.36",
     "prometheus-client>=0.20",
-    "protobuf>=5.29",
+    "protobuf>=6.31.1",
     "pyjwt[crypto]>=2.10",
-    "pyyaml>=6.0",
-    "pyzmq>=26.0",
+    "pyyaml>=6.0.3",
+    "pyzmq>=27.0",
     "rocksdict>=0.3.29",
-    "setproctitle>=1.3.2",
+    "setproctitle>=1.3.7",
     "wsproto>=1.2",
 ]
 CONSOLE_NEEDS = ["flask>=3.1", "waitress>=3.0.1"]
@@ -237,7 +237,7 @@ def main() -> None:
             long_description_content_type="text/markdown",
             license="Apache-2.0",
             license_files=["LICENSE"],
-            python_requires=f">={PREREQUISITES['PYTHONS'][0]}",  # an upper bound would also apply to the client's users
+            python_requires=f">={PREREQUISITES['PYTHON']}",  # an upper bound would also apply to the client's users
             zip_safe=False,
             options={} if "sdist" in sys.argv else options,
             **packages[which](),

@@ -27,20 +27,19 @@ class Prerequisite(NamedTuple):
     fedora: str
 
 
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
-"""The Python versions that can run a node: rocksdict has no package for later ones. ops/python.sh reads this line."""
+PYTHON = "3.14"
+"""The Python version that runs a node: rocksdict has no package for later ones. ops/python.sh reads this line."""
 _VERSION = f"{sys.version_info[0]}.{sys.version_info[1]}"
-_PYTHON = f"python{_VERSION}"
 COMPILER = Prerequisite("a C compiler", "gcc", "gcc")
 HEADERS = (
     Prerequisite("stdio.h", "libc6-dev", "glibc-devel"),
-    Prerequisite("Python.h", f"{_PYTHON}-dev", f"{_PYTHON}-devel"),
+    Prerequisite("Python.h", f"python{PYTHON}-dev", f"python{PYTHON}-devel"),
     Prerequisite("nghttp2/nghttp2.h", "libnghttp2-dev", "libnghttp2-devel"),
     Prerequisite("openssl/ssl.h", "libssl-dev", "openssl-devel"),
     Prerequisite("zlib.h", "zlib1g-dev", "zlib-devel"),
 )
 CLIENT_ALONE = f"""\
-The client alone (`import kvorum` and kvorumctl) needs no compiler, and runs on Python {PYTHONS[0]} or newer:
+The client alone (`import kvorum` and kvorumctl) needs no compiler, and runs on Python {PYTHON} or newer:
     pip install ./ops/client                          in a clone
     pip install "git+URL#subdirectory=ops/client"     from the repository"""
 
@@ -60,11 +59,11 @@ def interpreter() -> str:
 
 def require_python() -> None:
     """Raise SystemExit with instructions unless this Python runs a node."""
-    if interpreter() not in [f"Python {version}" for version in PYTHONS]:
+    if interpreter() != f"Python {PYTHON}":
         raise SystemExit(
-            f"kvorum: a node needs Python {PYTHONS[0]} to {PYTHONS[-1]}, but this is {interpreter()}.\n"
-            f"Install one with your package manager or `uv python install {PYTHONS[-1]}`, and use its pip:\n"
-            f"    python{PYTHONS[-1]} -m venv ~/kvorum-venv && . ~/kvorum-venv/bin/activate\n"
+            f"kvorum: a node needs Python {PYTHON}, but this is {interpreter()}.\n"
+            f"Install it with your package manager or `uv python install {PYTHON}`, and use its pip:\n"
+            f"    python{PYTHON} -m venv ~/kvorum-venv && . ~/kvorum-venv/bin/activate\n"
             f"{CLIENT_ALONE}"
         )
 

@@ -42,14 +42,14 @@ omit() {
 }
 
 build_node() {
-    has_node && command -v npm > /dev/null || omit bindings/node/build "npm and Node 18.18 or newer (https://nodejs.org/en/download)"
+    has_node || omit bindings/node/build "npm and Node 26 or newer (https://nodejs.org/en/download)"
     npm_install bindings/node
     step bindings/node build "npm run build && npm run lint && npm test" bindings/node kvorum/etcd.proto
     [ "$what" != bench ] || npm_install ops/bench/node
 }
 
 build_java() {
-    has_jdk && command -v mvn > /dev/null || omit bindings/java/target "Maven and a JDK 17 or newer (https://adoptium.net)"
+    has_jdk && has_maven || omit bindings/java/target "Maven 3.10 and JDK 25, or newer ones (https://adoptium.net)"
     step bindings/java target "mvn -B -q verify" bindings/java kvorum/etcd.proto
     [ "$what" != bench ] || step ops/bench/java target "mvn -B -q package" ops/bench/java bindings/java kvorum/etcd.proto
 }

@@ -21,11 +21,16 @@
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
 # optional: a test whose tool is missing is skipped, and says so.
 #
+# Debian's Python, Node, JDK, Maven and Go are too old. If the machine has no newer ones, they are fetched into
+# build/tools/. The Makefile puts build/tools/bin/ first in PATH.
+#
 # Python packages have the versions of ops/constraints.txt. A stamp in .venv/ holds the checksum of the files that the
 # installation depends on, so a second run only rebuilds edited C files.
 set -eu
 cd "$(dirname "$0")/.."
 what=${1:-run}
+fetched=build/tools
+PATH=$(pwd)/$fetched/bin:$PATH
 
 say() { echo "kvorum: $*" >&2; }
 fail() { say "$@"; exit 1; }
@@ -67,6 +72,7 @@ offers() {
 candidate() { LC_ALL=C apt-cache policy "$1" | sed -n 's/^ *Candidate: \([0-9].*\)/\1/p'; }
 
 . ops/python.sh
+. ops/binding_tools.sh
 
 # unpack PACKAGE: into .venv/PACKAGE/. Installed, Debian's package would start a service.
 unpack() {
@@ -93,31 +99,58 @@ get_nginx() {
     unpack nginx
 }
 
-get_node() {
-    . ops/binding_tools.sh
-    has_node || ! offers nodejs 18.18 || optional nodejs
+# expose DIRECTORY PROGRAM...: link these programs of a directory below $fetched/ into PATH.
+expose() {
+    directory=$1
+    shift
+    mkdir -p $fetched/bin
+    for program; do ln -sf "../$directory/$program" $fetched/bin/; done
     hash -r
-    # Only now, because some packages of Node include npm and conflict with Debian's.
-    has npm || ! has_node || optional npm
+}
+
+get_node() {
+    has_node && return
+    fetch node "Node 26" "nodejs 26.*" || { say "continuing without Node 26"; return; }
+    expose node/bin node npm npx
+}
+
+get_jdk() {
+    has_jdk && return
+    fetch jdk "JDK 25" "openjdk 25.*" || { say "continuing without JDK 25"; return; }
+    expose jdk/bin java javac javap
+}
+
+# conda-forge's Maven is too old as well, but any Maven can download a newer one.
+get_maven() {
+    version=3.10.3
+    ! has_maven && has_jdk || return 0
+    has mvn || apt maven || { say "continuing without Maven 3.10"; return; }
+    say "fetching Maven $version into $fetched/apache-maven-$version/"
+    mvn -B -q org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy -DoutputDirectory=$fetched \
+        -Dartifact=org.apache.maven:apache-maven:$version:tar.gz:bin >&2 || fail "the download of Maven failed"
+    tar -xf $fetched/apache-maven-$version-bin.tar.gz -C $fetched
+    rm $fetched/apache-maven-$version-bin.tar.gz
+    expose apache-maven-$version/bin mvn
 }
 
 # Debian's Go is too old for etcd's client, but it can download a newer one and verify its checksum.
 get_go() {
-    version=1.26.8
-    [ ! -x .venv/go/bin/go ] || return 0
+    version=1.27.5
     # Within a module, Go 1.21 and later switch to the version that it requires.
     minor=$(cd tests/etcd_module && go version 2> /dev/null | sed -n 's/.* go1\.\([0-9]*\).*/\1/p')
     [ "${minor:-0}" -lt "$(echo $version | cut -d . -f 2)" ] || return 0
     has go || apt golang-go ca-certificates || { say "continuing without Go"; return; }
-    say "fetching Go $version into .venv/go/"
+    say "fetching Go $version into $fetched/go/"
     module=golang.org/toolchain@v0.0.1-go$version.linux-$(go env GOARCH)
-    GOMODCACHE=$(pwd)/.venv/go-download go mod download -modcacherw "$module" || fail "the download of Go failed"
+    GOMODCACHE=$(pwd)/$fetched/go-download go mod download -modcacherw "$module" || fail "the download of Go failed"
     # The archive of a module has no executable files, and no nested go.mod.
-    toolchain=.venv/go-download/$module
+    toolchain=$fetched/go-download/$module
     chmod -R +x "$toolchain/bin" "$toolchain/pkg/tool"
     find "$toolchain" -name _go.mod | while read -r file; do cp "$file" "${file%_go.mod}go.mod"; done
-    mv "$toolchain" .venv/go
-    rm -rf .venv/go-download
+    rm -rf $fetched/go
+    mv "$toolchain" $fetched/go
+    rm -rf $fetched/go-download
+    expose go/bin go gofmt
 }
 
 # What the Go client of docs/develop/write-a-client.md needs besides Go.
@@ -134,13 +167,13 @@ get_browser() {
 get_preview() {
     get_node
     get_browser
-    has_node && has npm || { say "continuing without the preview: it needs npm and Node 18.18 or newer"; return; }
+    has_node || { say "continuing without the preview: it needs npm and Node 26 or newer"; return; }
     npm_install ops/grafana/preview "Grafana's components"
 }
 
 get_mermaid() {
     get_node
-    has npm || fail "the site's diagrams need Mermaid, which npm installs. Install Node and npm, and try again"
+    has_node || fail "the site's diagrams need Mermaid, which npm installs. Install Node 26 and npm, and try again"
     npm_install ops/site Mermaid
 }
 
@@ -169,7 +202,6 @@ install_packages() {
         [ -x /usr/bin/etcdctl ] || optional etcd-client
         has systemd-analyze || optional systemd
         get_browser
-        get_go
         get_minimal_client_tools
     fi
     [ "$what" != deploy ] || groups="$groups age s3"
@@ -201,9 +233,8 @@ check)
     ;;
 bindings)
     get_node
-    has_jdk || ! offers default-jdk-headless 2:1.17 || optional default-jdk-headless
-    hash -r
-    has mvn || ! has_jdk || optional maven
+    get_jdk
+    get_maven
     ;;
 preview)
     get_preview
@@ -245,6 +276,7 @@ run | compile | dashboards | deploy | site | test | integration)
     fi
     echo "$state" > "$stamp"
     rm -f $unfinished
+    [ "$what" != integration ] || get_go
     [ "$what" != dashboards ] || has grafana || get_preview
     ;;
 *)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from native.prerequisites import PYTHONS
+from native import prerequisites
 from ops.release.branches import BRANCHES, SUPPORT_ENDS, Branch
 from ops.release.places import HERE, PYTHON
 
@@ -24,7 +24,7 @@ def test_every_lock_is_on_the_branch(branch: Branch) -> None:
 
 
 def test_the_bundled_python_runs_a_node() -> None:
-    assert PYTHON in PYTHONS
+    assert PYTHON == prerequisites.PYTHON
 
 
 def test_the_end_of_support_is_known_for_exactly_these_branches() -> None:

@@ -43,7 +43,7 @@ def test_the_lock_has_only_exact_versions() -> None:
         assert [specifier.operator for specifier in pin.specifier] == ["=="], pin
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14", "3.15"])
+@pytest.mark.parametrize("python", ["3.14", "3.15"])
 def test_the_lock_satisfies_every_requirement(declared: dict[str, list[Requirement]], python: str) -> None:
     versions = locked(python)
     for need in (need for group in declared.values() for need in group):
@@ -69,7 +69,7 @@ def test_the_lock_covers_indirect_requirements(declared: dict[str, list[Requirem
 
 def test_the_compiler_of_a_build_is_pinned(declared: dict[str, list[Requirement]]) -> None:
     """The extra `compile` is the list of build requirements in pyproject.toml."""
-    assert Requirement(f"mypy=={locked('3.11')['mypy']}") in declared["compile"]
+    assert Requirement(f"mypy=={locked(prerequisites.PYTHON)['mypy']}") in declared["compile"]
 
 
 def hide_headers(folder: Path, *headers: str) -> str:
@@ -104,7 +104,9 @@ def test_an_old_python_is_told_which_version_is_needed(monkeypatch: pytest.Monke
     with monkeypatch.context() as patch:
         patch.setattr(sys, "version_info", (3, 10, 13))
         patch.setitem(sys.modules, "tomllib", None)
-        with pytest.raises(SystemExit, match=r"(?s)3\.11 to 3\.14, but this is Python 3\.10.*client.*3\.11 or newer"):
+        with pytest.raises(
+            SystemExit, match=r"(?s)needs Python 3\.14, but this is Python 3\.10.*client.*3\.14 or newer"
+        ):
             runpy.run_path(str(ROOT / "setup.py"))
 
 
@@ -120,7 +122,7 @@ def test_only_a_node_refuses_a_later_python(monkeypatch: pytest.MonkeyPatch, pac
         main = runpy.run_path(str(ROOT / "setup.py"))["main"]
     if package == "client":
         main()
-        assert metadata["python_requires"] == ">=3.11"
+        assert metadata["python_requires"] == ">=3.14"
     else:
         with pytest.raises(SystemExit, match=r"(?s)but this is Python 3\.99.*uv python install.*ops/client"):
             main()
@@ -133,6 +135,9 @@ def test_a_free_threaded_python_is_refused(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize("page", ["README.md", "docs/start/tutorial.md", "docs/install/server.md"])
-def test_the_manual_names_the_pythons_of_a_node(page: str) -> None:
-    ranges = re.findall(r"Python\s(3\.\d+)\sto\s(3\.\d+)", (ROOT / page).read_text())
-    assert ranges == [(prerequisites.PYTHONS[0], prerequisites.PYTHONS[-1])]
+def test_the_manual_names_the_python_of_a_node(page: str) -> None:
+    assert set(re.findall(r"Python\s(3\.\d+)", (ROOT / page).read_text())) == {prerequisites.PYTHON}
+
+
+def test_version_managers_choose_the_python_of_a_node() -> None:
+    assert (ROOT / ".python-version").read_text() == f"{prerequisites.PYTHON}\n"

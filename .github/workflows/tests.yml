@@ -13,27 +13,23 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # As an ordinary user and without git history, on the oldest and the newest supported Python.
+  # As an ordinary user and without git history.
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         id: python
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: make test
         env:
           KVORUM_PYTHON: ${{ steps.python.outputs.python-path }}
       - if: failure() || cancelled()
         uses: ./.github/actions/keep-logs
         with:
-          name: test-${{ matrix.python }}
+          name: test
 
   # The tests mount file systems, create network namespaces, and build earlier releases from the history.
   integration:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import rattler
+import rattler.exceptions
 
 from ops.release.branches import OPENSSL
 from ops.release.places import GLIBC, HERE, MACHINE, PYTHON, ROOT, WORK, BuildError
@@ -37,14 +38,22 @@ class Installed:
     licences: tuple[Path, ...]
 
 
-def write_lock() -> None:
-    """Lock the newest versions for this machine's processor."""
+def _solve(specs: Iterable[str]) -> Any:
+    """The records of the newest packages that match `specs`, and of their dependencies."""
     versions = {"__glibc": _GLIBC, "__linux": "4.18", "__unix": "0"}
     host = [
         rattler.GenericVirtualPackage(rattler.PackageName(name), rattler.Version(version), rattler.BuildString("0"))
         for name, version in versions.items()
     ]
-    records = asyncio.run(rattler.solve([_CHANNEL], [*_RUNTIME, *_BUILD], virtual_packages=host))
+    try:
+        return asyncio.run(rattler.solve([_CHANNEL], list(specs), virtual_packages=host))
+    except (rattler.exceptions.GatewayError, rattler.exceptions.SolverError) as error:
+        raise BuildError(f"cannot find the packages on conda-forge, which needs the network: {error}") from error
+
+
+def write_lock() -> None:
+    """Lock the newest versions for this machine's processor."""
+    records = _solve([*_RUNTIME, *_BUILD])
     needs = {one.name.normalized: [need.split()[0] for need in one.depends] for one in records}
     runtime = [spec.split()[0] for spec in _RUNTIME]
     for name in runtime:
@@ -61,11 +70,23 @@ def write_lock() -> None:
 
 def install(prefix: Path, groups: Iterable[str], runs_at: str | None = None) -> None:
     """Make `prefix` from the locked packages of `groups`. Files that name their prefix get `runs_at` instead."""
-    if not LOCK.exists():
-        raise BuildError(f"{LOCK.relative_to(ROOT)} is missing for this processor: `make lock UPGRADE=conda` writes it")
+    _install(prefix, list(_locked(set(groups))), runs_at)
+
+
+def install_python(prefix: Path) -> None:
+    """Make `prefix` from the locked Python. It gets no nghttp2, so a node that is built with it uses the system's."""
+    _install(prefix, [record for record in _locked({"runtime"}) if record.name.normalized != "libnghttp2"])
+
+
+def install_newest(prefix: Path, specs: Iterable[str]) -> None:
+    """Make `prefix` from the newest packages that match `specs`."""
+    _install(prefix, _solve(specs))
+
+
+def _install(prefix: Path, records: list[Any], runs_at: str | None = None) -> None:
     shutil.rmtree(prefix, ignore_errors=True)
     installation = rattler.install(
-        list(_locked(set(groups))),
+        records,
         prefix,
         cache_dir=WORK / "cache",
         execute_link_scripts=False,
@@ -79,6 +100,8 @@ def install(prefix: Path, groups: Iterable[str], runs_at: str | None = None) -> 
 
 
 def _locked(groups: set[str]) -> Iterator[Any]:
+    if not LOCK.exists():
+        raise BuildError(f"{LOCK.relative_to(ROOT)} is missing for this processor: `make lock UPGRADE=conda` writes it")
     base = rattler.Channel(_CHANNEL).base_url
     for group, path, checksum in (line.split() for line in LOCK.read_text().splitlines()[1:]):
         subdir, file = path.split("/")

@@ -113,7 +113,6 @@ def test_the_client_alone_needs_no_compiler(clone: Path, commands: Path) -> None
         run(commands / "pip", "uninstall", "--yes", "kvorum")
 
 
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the lowest versions have wheels for the oldest Python")
 def test_the_lowest_declared_versions_work(clone: Path, commands: Path) -> None:
     """For a node that was built with the newest versions, for the build of the C parts, and for some tests."""
     setup = runpy.run_path(str(ROOT / "setup.py"))

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import pytest
 
 from kvorum import __version__
-from native.prerequisites import PYTHONS
+from native.prerequisites import PYTHON
 from tests.conftest import environment
 from tests.support import pythons
 from tests.system.harness.cluster import ROOT, Cluster
@@ -24,8 +24,7 @@ from tests.system.operations.pip_installs import check_node, make_clone, run
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]  # it shares the cores with the other installations
 
-NEWEST = PYTHONS[-1]
-TOO_NEW = f"3.{int(NEWEST.removeprefix('3.')) + 1}"
+TOO_NEW = f"3.{int(PYTHON.removeprefix('3.')) + 1}"
 LOCKED = f"--constraint={ROOT}/ops/constraints.txt"
 SAMPLE = [
     *(
@@ -56,9 +55,9 @@ def installation(tmp_path_factory: pytest.TempPathFactory) -> Installation:
     sources = make_clone(folder / "sources")
     run("git", "clean", "-fdx", cwd=sources)
     venv = folder / "venv"
-    run(pythons.interpreter(NEWEST), "-m", "venv", venv)
+    run(sys.executable, "-m", "venv", venv)
     run(venv / "bin/pip", "install", "--no-compile", LOCKED, f"kvorum[test] @ git+{sources.as_uri()}", CFLAGS="-O0")
-    (native,) = venv.glob(f"lib/python{NEWEST}/site-packages/kvorum_server/native")
+    (native,) = venv.glob(f"lib/python{PYTHON}/site-packages/kvorum_server/native")
     shutil.copytree(native, sources / "native", dirs_exist_ok=True)  # the tests import the sources, with this build
     return Installation(sources, venv / "bin")
 
@@ -96,22 +95,36 @@ def test_a_sample_of_the_tests_passes(installation: Installation, request: pytes
     passed = 0
     for arguments in (SAMPLE, ["-p", "tests.compiled", *COMPILED_SAMPLE]):
         passed += int(re.findall(r"(\d+) passed", run(*command, *arguments, cwd=installation.sources))[-1])
-    request.node.user_properties.append((f"tests passed on Python {NEWEST}", passed))
+    request.node.user_properties.append((f"tests passed on Python {PYTHON}", passed))
 
 
-@pytest.mark.parametrize("version", PYTHONS)
-def test_all_dependencies_have_wheels(version: str, tmp_path: Path) -> None:
+def test_all_dependencies_have_wheels(tmp_path: Path) -> None:
     setup = runpy.run_path(str(ROOT / "setup.py"))
-    options = [f"--python-version={version}", "--only-binary=:all:", f"--dest={tmp_path}", LOCKED]
+    options = [f"--python-version={PYTHON}", "--only-binary=:all:", f"--dest={tmp_path}", LOCKED]
     run(sys.executable, "-m", "pip", "download", *options, *setup["NEEDS"], *setup["EXTRAS"]["compile"])
     assert list(tmp_path.glob("rocksdict-*.whl"))
 
 
-def test_the_next_python_is_refused_for_a_node_and_installs_the_client(tmp_path: Path) -> None:
+def test_the_next_python_is_refused_for_a_node_and_runs_the_client(tmp_path: Path) -> None:
     run(pythons.interpreter(TOO_NEW), "-m", "venv", tmp_path)
     pip = tmp_path / "bin/pip"
     refused = subprocess.run([pip, "install", ROOT], env=environment(), capture_output=True, text=True)
     assert refused.returncode == 1
-    assert f"a node needs Python {PYTHONS[0]} to {NEWEST}, but this is Python {TOO_NEW}" in refused.stderr
+    assert f"a node needs Python {PYTHON}, but this is Python {TOO_NEW}" in refused.stderr
     run(pip, "install", ROOT / "ops/client")
     assert __version__ in run(tmp_path / "bin/kvorumctl", "version")
+    program = """
+import asyncio, sys, kvorum, kvorum.aio
+
+async def read():
+    async with kvorum.aio.client(sys.argv[1]) as client:
+        print((await client.get("key"))[0])
+
+with kvorum.client(sys.argv[1]) as client:
+    client.put("key", "value")
+asyncio.run(read())
+"""
+    with Cluster(tmp_path / "cluster", nodes=1) as cluster:
+        assert run(tmp_path / "bin/python", "-c", program, cluster.endpoint(0), cwd=tmp_path) == "b'value'\n"
+        kvorumctl = (tmp_path / "bin/kvorumctl", f"--endpoints={cluster.endpoint(0)}")
+        assert run(*kvorumctl, "get", "key", cwd=tmp_path) == "key\nvalue\n"

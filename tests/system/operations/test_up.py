@@ -113,7 +113,7 @@ def test_up_shows_the_log_if_the_cluster_does_not_start(up: Up, ports: PortBlock
 def refusal_of_make_up(clone: Path, *variables: str) -> str:
     """The error of `make up` in a fresh clone. It must not have installed anything."""
     (clone / "ops").mkdir()
-    for name in ("Makefile", "ops/develop.sh", "ops/python.sh", "ops/up.py"):
+    for name in ("Makefile", "ops/develop.sh", "ops/python.sh", "ops/binding_tools.sh", "ops/up.py"):
         shutil.copy(ROOT / name, clone / name)
     for name in ("cluster", "kvorum", "native", "storage"):
         (clone / name).symlink_to(ROOT / name)
@@ -141,7 +141,7 @@ def test_make_up_refuses_an_old_python(tmp_path: Path) -> None:
     python.write_text('#!/bin/sh\n[ "$1" = --version ] && echo Python 3.10.12\n')
     python.chmod(0o755)
     error = refusal_of_make_up(tmp_path, f"KVORUM_PYTHON={python}")
-    assert f"a node needs Python 3.11 to 3.14, but KVORUM_PYTHON={python} is Python 3.10.12" in error
+    assert f"a node needs Python 3.14, but KVORUM_PYTHON={python} is Python 3.10.12" in error
 
 
 def test_down_does_not_stop_another_process_that_has_the_recorded_pid(up: Up, tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ def installed() -> Path:
     """The folder with the installed packages of the lock file."""
     node, npm = shutil.which("node"), shutil.which("npm")
     if node is None or npm is None:
-        skips.lacking("Node with npm, to run nodeclient/ with: apt-get install nodejs npm")
+        skips.lacking("Node 26 with npm, to run nodeclient/ with: `make binding-tools`")
 
     def install(home: Path) -> None:
         for name in PACKAGES:
