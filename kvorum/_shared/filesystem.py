@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import re
 import stat
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -51,6 +51,8 @@ def sync_dir(path: str | os.PathLike[str]) -> None:
 
     An empty path, as os.path.dirname() returns for a bare file name, means the current directory.
     """
+    if sys.platform == "win32":  # it cannot open a directory
+        return
     descriptor = os.open(path or ".", os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
@@ -85,6 +87,8 @@ def atomic_write(path: str | os.PathLike[str], *, mode: int = 0o600, replace: bo
             yield file
             file.flush()
             os.fsync(file.fileno())
+            if sys.platform == "win32":  # it cannot rename an open file
+                file.close()
             if replace:
                 os.replace(partial, target)
             else:
@@ -109,8 +113,7 @@ def remove_abandoned(directory: Path) -> list[Path]:
         with suppress(FileNotFoundError, BlockingIOError, PermissionError):
             if _PARTIAL.fullmatch(path.name) and stat.S_ISREG(path.lstat().st_mode):
                 with open(path, "rb") as file:
-                    with if_supported():
-                        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                    _lock(file, is_test=True)
                     path.unlink()
                 removed.append(path)
     return removed
@@ -121,11 +124,20 @@ def _create_locked(path: Path, mode: int) -> Iterator[BinaryIO]:
     """Create a file and hold its lock. It is created again if remove_abandoned() has found it before it was locked."""
     while True:
         with open(path, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
-            with if_supported():
-                fcntl.flock(file, fcntl.LOCK_EX)
+            _lock(file, is_test=False)
             if exists(path):
                 yield file
                 return
+
+
+def _lock(file: BinaryIO, *, is_test: bool) -> None:
+    """Lock `file` for its writer or, with `is_test`, raise BlockingIOError if a writer has locked it."""
+    if sys.platform == "win32":  # it removes no file that is open
+        return
+    import fcntl  # lazily: Windows lacks it
+
+    with if_supported():
+        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB if is_test else fcntl.LOCK_EX)
 
 
 def _link(source: Path, target: Path) -> None:

@@ -3,11 +3,14 @@
 import errno
 import fcntl
 import os
+import runpy
 import stat
+import sys
 from unittest.mock import Mock
 
 import pytest
 
+from kvorum._shared import filesystem
 from kvorum._shared.filesystem import atomic_write, remove_abandoned
 
 
@@ -32,9 +35,14 @@ def test_two_writers_leave_the_whole_output_of_one(tmp_path):
 
 def test_an_interrupted_writer_changes_nothing(tmp_path):
     (tmp_path / "out").write_bytes(b"old")
-    with pytest.raises(KeyboardInterrupt), atomic_write(tmp_path / "out") as file:
-        file.write(b"new")
-        raise KeyboardInterrupt
+
+    def write():
+        with atomic_write(tmp_path / "out") as file:
+            file.write(b"new")
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        write()
     assert content(tmp_path) == {"out": b"old"}
 
 
@@ -42,10 +50,15 @@ def test_an_interrupted_writer_changes_nothing(tmp_path):
 def test_only_one_writer_gets_a_name_that_must_be_new(tmp_path, monkeypatch, has_links):
     if not has_links:
         monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EPERM, "no hard links")))
-    with pytest.raises(FileExistsError) as raised, atomic_write(tmp_path / "out", replace=False) as first:
-        first.write(b"first")
-        with atomic_write(tmp_path / "out", replace=False) as second:
-            second.write(b"second")
+
+    def write_both():
+        with atomic_write(tmp_path / "out", replace=False) as first:
+            first.write(b"first")
+            with atomic_write(tmp_path / "out", replace=False) as second:
+                second.write(b"second")
+
+    with pytest.raises(FileExistsError) as raised:
+        write_both()
     assert raised.value.filename == str(tmp_path / "out")
     assert content(tmp_path) == {"out": b"second"}
 
@@ -79,3 +92,13 @@ def test_only_a_regular_file_is_replaced(tmp_path, create):
 def test_an_error_names_the_target(tmp_path):
     with pytest.raises(FileNotFoundError, match="missing/out'"), atomic_write(tmp_path / "missing/out"):
         pytest.fail("nothing is written")
+
+
+def test_it_needs_nothing_that_windows_lacks(tmp_path, monkeypatch):
+    with monkeypatch.context() as windows:
+        windows.setitem(sys.modules, "fcntl", None)
+        windows.delattr(os, "O_DIRECTORY")
+        windows.setattr(sys, "platform", "win32")
+        with runpy.run_path(filesystem.__file__)["atomic_write"](tmp_path / "out") as file:
+            file.write(b"new")
+    assert content(tmp_path) == {"out": b"new"}
