@@ -1,17 +1,15 @@
 """The commands `snapshot save`, `rotate` and `status`. The files have etcd's snapshot format.
 
-save writes to NAME.part, checks the checksum, syncs the file and then renames it. So after a crash NAME is complete or
-does not exist. status also reads files that etcd's tools have saved.
+A download gets its name only after its checksum has been verified and the file is durable (atomic_write). status also
+reads files that etcd's tools have saved.
 """
 
 from __future__ import annotations
 
-import fcntl
-import os
-import signal
+import shlex
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
@@ -22,9 +20,9 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.cli import progress
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import atomic_write
 from kvorum.backup import daily_record, snapshot_file
-from kvorum.backup.directory import if_supported
+from kvorum.backup_agent.rotated_files import Setback
 from kvorum.backup_agent.rotation import Rotation
 from kvorum.backup_agent.space import MemberSpace
 from kvorum.core.snapshot import SnapshotReader
@@ -73,14 +71,16 @@ def save(settings: Settings, filename: tuple[Path, ...]) -> None:
 )
 @with_settings
 def rotate(settings: Settings, directory: Path, retention: float, record: Path | None) -> None:
-    """Saves a snapshot as DIRECTORY/TIME.db, and then removes the *.db files there that are older than --retention.
+    """Saves a snapshot as DIRECTORY/TIME.db, and then removes those that it has saved of this cluster and that are
+    older than --retention. Other files stay. If the cluster's revision has gone back, it saves the snapshot, keeps the
+    earlier ones, and fails until they are moved away.
 
     If space is short, it first removes the oldest ones, but never the newest intact one. On a disk that a member uses,
     it fails rather than take the space that the member needs. --endpoints must name exactly one endpoint.
     """
     settings.ignore_format()
     try:
-        with _recorded(record), _interrupted_by_sigterm():
+        with _recorded(record):
             _rotate(_one_endpoint(settings), directory, retention)
     except OSError as error:
         reason = str(error) if error.filename else error.strerror
@@ -100,19 +100,45 @@ def _rotate(settings: Settings, directory: Path, retention: float) -> None:
         rotation.remove_partial()
         try:
             space.measure()
+            with settings.connected() as client:
+                header = client.status_response().header
         except errors.KvorumError as error:
             raise Failure(Exit.BAD_CONNECTION, f"cannot ask {settings.endpoints[0]}: {error.text}") from None
-        has_room = False
+        new = rotation.begin(header.cluster_id, header.revision)
+        has_begun = False
 
         def admit(remaining: int) -> None:
-            nonlocal has_room
-            (space.check if has_room else rotation.make_room)(remaining)
-            has_room = True
+            nonlocal has_begun
+            if has_begun:
+                space.check(remaining)
+            else:
+                rotation.label(new)
+                rotation.make_room(remaining)
+                has_begun = True
 
-        rotation.verify()
-        target = directory / time.strftime("%Y-%m-%dT%H%M%SZ.db", time.gmtime())
-        _save(settings, target, admit)
-        rotation.expire(target, target.stat().st_mtime - retention)
+        try:
+            _save(settings, new.path, admit)
+        except OSError:
+            if rotation.setback:  # the snapshots that it keeps may be what fills the disk
+                warn(_described(rotation.setback))
+            raise
+        rotation.expire(new.path.stat().st_mtime - retention)
+        if rotation.setback:
+            raise Failure(Exit.ERROR, _described(rotation.setback))
+
+
+def _described(setback: Setback) -> str:
+    """The message that the cluster's revision has gone back, with the command that accepts this."""
+    directory = shlex.quote(str(setback.run.path.parent.absolute()))
+    moment = setback.run.path.stem
+    names = " ".join(run.path.name for run in setback.earlier)
+    return (
+        f"the revision has gone back from {setback.former_revision} to {setback.run.revision} before {moment}, so the "
+        "earlier snapshots are kept.\n"
+        "If the cluster has lost its data, restore one of them. If they are another cluster's, correct --endpoints or "
+        "use another directory. To accept the new revision, as after a restore, move them aside:\n"
+        f"  (cd {directory} && mkdir -p before-{moment} && mv {names} before-{moment}/)"
+    )
 
 
 @contextmanager
@@ -132,16 +158,6 @@ def _recorded(directory: Path | None) -> Iterator[None]:
                 warn(f"cannot record the failure: {error}")
 
 
-@contextmanager
-def _interrupted_by_sigterm() -> Iterator[None]:
-    """Turn SIGTERM into a KeyboardInterrupt, so that `systemctl stop` leaves no partial file."""
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, before)
-
-
 def _one_endpoint(settings: Settings) -> Settings:
     settings = settings.last_endpoints_only()
     if len(settings.endpoints) != 1:
@@ -155,23 +171,12 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
 
     `admit` is called after each chunk with the number of bytes that remain. It can raise to stop the download.
     """
-    part = target.with_name(target.name + ".part")
     try:
-        with settings.connected() as client, open(part, "wb", opener=_private) as file:
-            with if_supported():
-                fcntl.flock(file, fcntl.LOCK_EX)  # `snapshot rotate` removes partial files that are not locked
+        with settings.connected() as client, atomic_write(target) as file:
             version = client.status_response().storageVersion
             _download(settings, client, file, admit)
-            file.flush()
-            os.fsync(file.fileno())
-            part.rename(target)
-        sync_dir(target.parent)
-    except BaseException as error:
-        with suppress(OSError):  # the first error is the one to report
-            part.unlink()
-        if isinstance(error, errors.KvorumError):
-            raise Failure(Exit.INTERRUPTED, error.text) from None
-        raise
+    except errors.KvorumError as error:
+        raise Failure(Exit.INTERRUPTED, error.text) from None
     print(f"Snapshot saved at {target}")
     if version:  # etcd reports none before 3.6
         print(f"Server version {version}")
@@ -264,7 +269,3 @@ def _status_of(database: Database, show: progress.Update) -> SnapshotStatus:
                 elif (name, key) == (b"meta", b"storageVersion"):
                     version = value.decode("utf-8", "replace")
     return SnapshotStatus(crc, revision, len(keys), database.size, version)
-
-
-def _private(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o600)

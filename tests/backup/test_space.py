@@ -1,6 +1,5 @@
 """Backups leave a member its space, and keep their last intact snapshot."""
 
-import fcntl
 import hashlib
 import os
 import random
@@ -56,7 +55,11 @@ def test_rotation_agrees_with_a_model(tmp_path):
         (directory := tmp_path / str(seed)).mkdir()
         intact = [chance.random() < 0.7 for _ in range(chance.randrange(6))]
         for day, is_intact in enumerate(intact):
-            add(directory / f"{chance.random()}-{day}.db", GOOD if is_intact else GOOD[:-1] + b"?", day)
+            add(
+                directory / f"{chance.randrange(1000, 2000)}-01-0{day + 1}T000000Z.db",
+                GOOD if is_intact else GOOD[:-1] + b"?",
+                day,
+            )
         free, least, expiry = chance.randrange(5), chance.randrange(3), chance.randrange(-3, 4)
         wanted = least and least + chance.randrange(4)
         disk = SmallDisk(directory, (len(intact) + free) * SIZE, Need(least * SIZE, wanted * SIZE))
@@ -73,33 +76,20 @@ def test_rotation_agrees_with_a_model(tmp_path):
             return sorted(path.stat().st_mtime for path in directory.iterdir())
 
         rotation = Rotation(disk, lambda _: None)
-        rotation.verify()
+        new = rotation.begin(cluster_id=1, revision=1 << 63)
         with nullcontext() if fits else pytest.raises(OSError, match="no space for"):
             rotation.make_room(SIZE)
         assert days() == kept, seed
         reached.update(refused=not fits, pruned=len(kept) < len(intact), damaged=good in kept[:-1])
         if fits:
-            rotation.expire(add(directory / "new.db", GOOD, 9), expiry)
+            add(new.path, GOOD, 9)
+            rotation.expire(expiry)
             young = [day for day in kept if day >= expiry]
             short = max(wanted - (free - 1 + len(kept) - len(young)), 0)
             assert days() == [*young[short:], 9], seed
             assert disk.free_bytes() >= disk.need.least
             reached.update(expired=young != kept, yielded=bool(young and short))
     assert min(reached.values()) >= 10, reached
-
-
-def test_only_snapshots_and_abandoned_partial_files_are_removed(tmp_path):
-    for name in ("notes.txt", "dead.db.part", "alive.db.part", "before-upgrade-1.db"):
-        add(tmp_path / name, GOOD, 0)
-    (tmp_path / "folder.db").mkdir()
-    rotation = Rotation(SmallDisk(tmp_path, GIB, Need()), print)
-    with rotation.locked(), open(tmp_path / "alive.db.part", "ab") as alive:
-        fcntl.flock(alive, fcntl.LOCK_EX)
-        rotation.remove_partial()
-        rotation.expire(add(tmp_path / "new.db", GOOD, 0), before=1)
-        with pytest.raises(OSError, match="another `snapshot rotate`"), rotation.locked():
-            pass
-    assert sorted(os.listdir(tmp_path)) == ["alive.db.part", "folder.db", "new.db", "notes.txt"]
 
 
 def member(store, free, quota=2 * GIB, ratio=1):

@@ -152,7 +152,7 @@ def test_snapshots_and_the_first_copy_of_a_mirror_are_completed(stage, direction
         archive.mkdir()
         stage.start(endpoint, "backup", "run", archive)
     mirror = stage.start(endpoints[4], "make-mirror", "--prefix=large/", f"http://{stage.etcd}")
-    eventually(lambda: all((tmp_path / f"{n}.db.part").stat().st_size for n in (0, 1)))
+    eventually(lambda: sum(part.stat().st_size > 0 for part in tmp_path.glob(".kvorum-*.part")) == 2)
     eventually(lambda: stage.at_etcd("get", "large/", "--prefix", "--keys-only"))
     time.sleep(3)  # the agents are within their snapshots too
     began = stage.stall(direction)

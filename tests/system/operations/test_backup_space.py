@@ -18,25 +18,28 @@ MIB = 1 << 20
 
 
 def test_daily_snapshots_leave_the_member_its_space(tmp_path):
-    record, numbers = tmp_path / "record", itertools.count()
+    record, years = tmp_path / "record", itertools.count(1000)
     with small_disk(tmp_path / "other", 5) as other, small_disk(tmp_path / "disk", 600) as disk:
         with Cluster(disk / "cluster", 1) as cluster, kvorum.client(cluster.endpoints[0]) as client:
 
             def rotate(directory):
-                for path in directory.glob("*Z.db"):  # names have a resolution of a second
-                    path.rename(path.with_name(f"earlier-{next(numbers)}.db"))
+                for path in directory.glob("*Z.db"):  # a second run in the same second would wait for the next
+                    if not path.name.startswith("1"):
+                        path.rename(path.with_name(f"{next(years)}-01-01T000000Z.db"))
+                for label in directory.glob(".*"):
+                    label.unlink()
                 return kvorumctl(cluster.endpoints[0], "snapshot", "rotate", "--record", record, directory)
 
             client.put("k", os.urandom(MIB))
             assert [rotate(other).code for _ in range(6)] == [0] * 6
-            assert len(os.listdir(other)) == 4
+            assert len(list(other.glob("*.db"))) == 4
 
             assert rotate(disk / "backups").code == 0
             ballast = fill(disk, but=120 * MIB)
             refused = rotate(disk / "backups")
             assert (refused.code, "a member on this disk needs" in refused.err) == (6, True)
             assert daily_record.read(record).failed
-            (last,) = (disk / "backups").iterdir()
+            (last,) = (disk / "backups").glob("*.db")
             assert kvorumctl(cluster.endpoints[0], "snapshot", "status", last).code == 0
             client.put("k", "still writable")
 
@@ -45,7 +48,7 @@ def test_daily_snapshots_leave_the_member_its_space(tmp_path):
             assert not daily_record.read(record).failed
             cluster.destroy(0)  # its ports stay reserved, so no other test's node can respond
             assert rotate(other).code == 2
-        assert (daily_record.read(record).failed, len(os.listdir(other))) == (True, 4)
+        assert (daily_record.read(record).failed, len(list(other.glob("*.db")))) == (True, 4)
 
 
 @pytest.mark.soak
