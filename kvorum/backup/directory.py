@@ -1,6 +1,6 @@
 """An object store in a directory. An object is a file with mode 0600, and folders have mode 0700.
 
-    write .partial-XXXX in the root ──▶ fsync ──▶ link to its name ──▶ fsync the folders ──▶ unlink .partial-XXXX
+    write a partial file in the root ──▶ fsync ──▶ link to its name ──▶ fsync the folders ──▶ unlink the partial file
 
 A name therefore refers only to complete and durable content, and a crash at any step leaves at most a partial file.
 link() fails if the name exists, which makes create-if-absent atomic, also on NFS. A writer locks its partial file, so
@@ -33,7 +33,7 @@ from kvorum.backup.objects import (
 )
 from kvorum.backup.streams import as_chunks, chunks_of
 
-PARTIAL_PREFIX = ".partial-"
+PARTIAL_PREFIX = ".partial-kvorum-"
 PARTIAL_IDLE_SECONDS = 60
 """How long a partial file is kept after its last write, even without a lock: a writer locks it only after creating it,
 and locks may not reach other hosts."""
@@ -132,7 +132,7 @@ class DirectoryStore(Store):
             for folder in Path(name).parents[:-1]:
                 (self._root / folder).rmdir()
 
-    def clean_up(self, prefixes: Sequence[str] = ("",)) -> int:
+    def clean_up(self, prefixes: Sequence[str] = ("",), is_own: Callable[[str], bool] = bool) -> int:
         removed = 0
         with self._errors("clean up"):
             for path in self._root.glob(f"{PARTIAL_PREFIX}*"):

@@ -187,6 +187,11 @@ def restored_id(history: History, snapshot_id: int) -> int:
     return history.id >> 96 << 32 | snapshot_id & 0xFFFFFFFF
 
 
+def is_piece_name(name: str) -> bool:
+    """Whether `name` is that of a snapshot, manifest, segment, head or hash, and so no other program's."""
+    return any(pattern.fullmatch(name) for pattern in (_SNAPSHOT, _SEGMENT, _HEAD, _HASH))
+
+
 # ---- archive.json
 
 

@@ -11,7 +11,7 @@ import re
 import shlex
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, Self
 
 _SEGMENT = r"[A-Za-z0-9_=+-][A-Za-z0-9._=+-]{0,254}"
@@ -93,11 +93,11 @@ class Store(ABC):
         """Remove an object, if it exists."""
 
     @abstractmethod
-    def clean_up(self, prefixes: Sequence[str] = ("",)) -> int:
+    def clean_up(self, prefixes: Sequence[str] = ("",), is_own: Callable[[str], bool] = bool) -> int:
         """Remove the unfinished objects of writers that crashed, and return their number. Live writers are safe.
 
         A bucket does not show which program has started an upload, so there only uploads whose names start with one of
-        `prefixes` are removed.
+        `prefixes` and satisfy `is_own` are removed.
         """
 
     @abstractmethod

@@ -19,7 +19,7 @@ import secrets
 import shutil
 import tempfile
 import time
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from email.utils import parsedate_to_datetime
 from typing import IO, Any, BinaryIO
@@ -147,11 +147,11 @@ class S3Store(Store):
             if error.code != "NoSuchKey":
                 raise
 
-    def clean_up(self, prefixes: Sequence[str] = ("",)) -> int:
+    def clean_up(self, prefixes: Sequence[str] = ("",), is_own: Callable[[str], bool] = bool) -> int:
         aborted = 0
         for name, upload, initiated in [each for prefix in prefixes for each in self._uploads(prefix)]:
             try:
-                if self._idle_seconds(name, upload, initiated) > UPLOAD_IDLE_SECONDS:
+                if is_own(name) and self._idle_seconds(name, upload, initiated) > UPLOAD_IDLE_SECONDS:
                     self._call("abort an upload of", name, "abort_multipart_upload", UploadId=upload)
                     aborted += 1
             except Rejected as error:

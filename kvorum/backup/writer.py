@@ -15,6 +15,7 @@ import hashlib
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import Any, NamedTuple
 
 from kvorum.backup import encryption, layout
@@ -49,7 +50,10 @@ class Writer:
         self.fingerprint = hashlib.sha256(keys.encode()).hexdigest()[:16] if recipients else ""
 
     def marker(self) -> bool:
-        """Store archive.json unless an intact one exists. Returns whether the archive is encrypted."""
+        """Store archive.json unless an intact one exists. Returns whether the archive is encrypted.
+
+        Raises ArchiveError if there is an unusable archive.json but no backup, because it is then another program's.
+        """
         content = layout.encode_marker(self.encrypted)
         try:
             self._store.put(layout.MARKER, content)
@@ -57,6 +61,12 @@ class Writer:
             try:
                 return layout.decode_marker(self._store.read(layout.MARKER))
             except layout.DamagedPiece:
+                listed = chain(self._store.list(layout.HEADS), self._store.list(layout.SNAPSHOTS))
+                if not any(layout.is_piece_name(stored.name) for stored in listed):
+                    raise layout.ArchiveError(
+                        f"{self._store.location} has no backup, but an {layout.MARKER} that is not kvorum's: "
+                        "use another archive, or move that file away"
+                    ) from None
                 self._store.put(layout.MARKER, content, replace=True)
         return self.encrypted
 

@@ -180,7 +180,7 @@ class Service:
             log.warning("a member needs the disk's space, so the archive now begins at %s", show_time(base.point.time))
 
     def _remove_unfinished(self) -> None:
-        self._store.clean_up((layout.SNAPSHOTS, layout.CHANGES))
+        self._store.clean_up((layout.SNAPSHOTS, layout.CHANGES), layout.is_piece_name)
 
     def _once_following(self, task: Task, work: Callable[[], object], pause: float, retry_seconds_max: float) -> None:
         """Call `work` every `pause` seconds, but only after the agent has begun to fetch the cluster's changes. Before

@@ -65,8 +65,9 @@ def run(
     metrics_listen: str,
     adopt: bool,
 ) -> None:
-    """Keeps ARCHIVE at most 5 seconds behind the cluster, until SIGTERM or SIGINT. It continues where the archive ends,
-    and waits while the cluster or the storage is unavailable. With authentication, it needs the role root."""
+    """Keeps ARCHIVE at most 5 seconds behind the cluster, until SIGTERM, SIGINT or SIGHUP. It continues where the
+    archive ends, and waits while the cluster or the storage is unavailable. With authentication, it needs the role
+    root."""
     settings.ignore_format()
     for endpoint in settings.endpoints:  # checks the flags, and asks for the password
         settings.client(endpoint).close()
@@ -115,7 +116,7 @@ def _with_dial_timeout(settings: Settings, seconds: float) -> Settings:
 
 @contextmanager
 def _stop_signals() -> Iterator[list[int]]:
-    """Catch SIGTERM and SIGINT during the block, and yield the list to which their numbers are appended.
+    """Catch SIGTERM, SIGINT and SIGHUP during the block, and yield the list to which their numbers are appended.
 
     A second SIGINT ends the process at once. A second SIGTERM does not, because `timeout` and other supervisors send it
     both to the process and to its group.
@@ -127,7 +128,10 @@ def _stop_signals() -> Iterator[list[int]]:
         if number == signal.SIGINT:
             signal.signal(number, signal.SIG_DFL)
 
-    before = {number: signal.signal(number, handle) for number in (signal.SIGTERM, signal.SIGINT)}
+    numbers = [signal.SIGTERM, signal.SIGINT]
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # as under nohup
+        numbers.append(signal.SIGHUP)
+    before = {number: signal.signal(number, handle) for number in numbers}
     try:
         yield received
     finally:

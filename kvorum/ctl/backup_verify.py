@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import signal
 import subprocess
-import sys
 import tempfile
 from typing import Any
 
@@ -47,7 +45,6 @@ def _report(arguments: list[str], temp_dir: str | None) -> dict[str, Any]:
     program = find_server()
     if program is None:
         raise Failure(Exit.ERROR, "backup verify needs the `kvorum` command: install the package kvorum-server")
-    previous = signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
     try:
         # Both processes remove the decrypted data, so that it goes even if one of them is killed. A starting node of
         # release 89e0005 would remove an empty directory whose name begins with "kvorum-".
@@ -62,8 +59,6 @@ def _report(arguments: list[str], temp_dir: str | None) -> dict[str, Any]:
                     child.wait()
     except OSError as error:
         raise Failure(Exit.IO, str(error)) from None
-    finally:
-        signal.signal(signal.SIGTERM, previous)
     if not output:
         raise Failure(Exit.ERROR, f"the archive was not verified: {program} exited with code {child.returncode}")
     report: dict[str, Any] = json.loads(output)

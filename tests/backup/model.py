@@ -163,7 +163,7 @@ class MemoryStore(Store):
         self._interrupt()
         self._objects.pop(name, None)
 
-    def clean_up(self, prefixes: Sequence[str] = ("",)) -> int:
+    def clean_up(self, prefixes: Sequence[str] = ("",), is_own: object = None) -> int:
         return 0
 
     def close(self) -> None:

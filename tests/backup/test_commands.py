@@ -15,7 +15,7 @@ import pytest
 from cluster.cli import main
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import encryption, layout
+from kvorum.backup import encryption
 from kvorum.backup.archive import Archive, ArchiveError
 from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
@@ -77,13 +77,8 @@ def test_a_time_that_cannot_be_shown_is_refused(
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-@pytest.mark.parametrize("damaged_marker", [False, True])
-def test_the_first_agent_decides_whether_an_archive_is_encrypted(
-    tmp_path: Path, encrypted: bool, damaged_marker: bool
-) -> None:
+def test_the_first_agent_decides_whether_an_archive_is_encrypted(tmp_path: Path, encrypted: bool) -> None:
     store, recipients = open_store(str(tmp_path)), encryption.load_recipients([encryption.generate_key()[1]])
-    if damaged_marker:
-        store.put(layout.MARKER, b"{")
     source = Mock(changes=lambda _: pb.ChangesResponse(position=pb.ChangePosition(history=b"h" * 16, revision=1)))
 
     def agent(encrypts: bool) -> Agent:

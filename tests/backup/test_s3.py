@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from kvorum.backup import s3
+from kvorum.backup import layout, s3
 from kvorum.backup.objects import MissingExtra, ObjectExists, ObjectMissing, StoreError, StoreUnavailable
 from kvorum.backup.s3 import S3Store, part_bytes
 from kvorum.backup.s3_client import Patience
@@ -153,6 +153,7 @@ def test_only_idle_uploads_of_the_archive_are_cleaned_up(server: FakeS3, store: 
         "other folder": Upload("archive/t/a", initiated=0),
         "other archive": Upload("archive2/s/a", initiated=0),
     }
+    assert store.clean_up(["s/"], layout.is_piece_name) == 0
     assert store.clean_up(["s/"]) == 2
     assert list(server.uploads) == ["slow", "new", "other folder", "other archive"]
     server.fail("list_multipart_uploads", error(501, "NotImplemented"))
