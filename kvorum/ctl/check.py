@@ -5,15 +5,16 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 
 import click
 
 from kvorum import errors
 from kvorum.backup import choice
-from kvorum.backup.archive import Archive, ArchiveError
+from kvorum.backup.archive import READ_AHEAD_SEGMENTS, Archive, ArchiveError, Chain, DamagedPiece
 from kvorum.backup.objects import StoreError
 from kvorum.backup.store import open_store
-from kvorum.backup.targets import Target
 from kvorum.ctl import go_format, load
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
@@ -44,7 +45,8 @@ def health(settings: Settings, archive: str | None) -> None:
     damaged store, a slow disk, a nearly full quota or disk, expiring certificates, failed reloads, failed or missing
     daily snapshots, clock skew, settings that differ, and an even number of voting members. Name every node in
     --endpoints to detect nodes that form separate clusters. With --archive, it also detects a continuous backup that
-    has stopped. Exits with 0 only if it finds no problem.
+    has stopped or lacks a file, and reads the newest snapshot and its changes to verify their checksums. Exits with 0
+    only if it finds no problem.
 
     It also says to which release the cluster can go back: on a terminal, in JSON, and whenever a member has
     compatible-with.
@@ -87,20 +89,36 @@ def _backup_problems(location: str, cluster_id: int) -> Iterator[Problem]:
     began = time.time()  # listing a large archive takes a while
     try:
         with open_store(location, wait=False) as store:
-            catalogue = Archive(store).catalogue(Target())
+            archive = Archive(store)
+            catalogue = archive.catalogue()
+            own = [chain for chain in catalogue.chains if chain.snapshot.cluster_id == cluster_id]
+            damage = catalogue.damage or (_altered(archive, own[-1]) if own else [])
     except (ArchiveError, StoreError) as error:
         yield Problem("", f"The backup cannot be read: {error}.", doubt)
         return
-    ends = [chain.end.time for chain in catalogue.chains if chain.snapshot.cluster_id == cluster_id]
+    ends = [chain.end.time for chain in own]
     if not ends:
         yield Problem("", f"The archive has no backup of this cluster, whose ID is {cluster_id:x}.", doubt)
     elif (age := began - max(ends)) > thresholds.BACKUP_SECONDS:
         yield Problem("", f"The backup is behind: its newest restorable point is {age:,.0f} s old.", remedy)
-    if catalogue.damage:
-        yield Problem("", f"The archive is damaged: {catalogue.damage[0]}.", "See `kvorumctl backup verify`.")
+    if damage:
+        yield Problem("", f"The archive is damaged: {damage[0]}.", "See `kvorumctl backup verify`.")
     if choice.is_contested(catalogue):
         what = "Another cluster has written to the archive, so a restore needs a choice."
         yield Problem("", what, "`kvorumctl backup list` shows the histories. Stop the other cluster's agent.")
+
+
+def _altered(archive: Archive, chain: Chain) -> list[DamagedPiece]:
+    """The first of the chain's files whose checksum is wrong, in a list that is empty if there is none."""
+    segments = archive.segments(chain)
+    try:
+        archive.check_snapshot(chain.snapshot)
+        with ThreadPoolExecutor(READ_AHEAD_SEGMENTS) as pool:
+            while some := list(islice(segments, READ_AHEAD_SEGMENTS)):
+                list(pool.map(archive.body, some))
+    except DamagedPiece as damage:
+        return [] if archive.has_expired(chain.snapshot) else [damage]
+    return []
 
 
 def _described(survey: Survey, found: Sequence[Problem]) -> list[str]:

@@ -15,7 +15,6 @@ from kvorum.backup.retention import Retention
 from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
 from kvorum.backup_agent.agent import Agent, Policy
-from kvorum.ctl import check
 from tests.backup import sites
 from tests.backup.fake_s3 import Blob
 from tests.backup.model import MemoryStore
@@ -100,7 +99,6 @@ def test_one_point_costs_the_same_at_any_age(kind, tmp_path, request, monkeypatc
         store = open_store(f"{server.location}/{intervals}" if server else str(root))
         counted, archive = Counted(store, monkeypatch), Archive(store)
         middle = archive.index().snapshots[intervals // 2].point
-        monkeypatch.setattr(check, "open_store", lambda *_, **__: store)
 
         def read(target):
             return lambda: point.read(archive, target, lambda reading: list(reading.changes()), pytest.fail)
@@ -110,7 +108,6 @@ def test_one_point_costs_the_same_at_any_age(kind, tmp_path, request, monkeypatc
             read(Target(revision=middle.revision + 3)),
             read(Target(time=middle.time + 9)),
             lambda: Retention(archive, 1e5).run(world.now, pytest.fail),
-            lambda: list(check._backup_problems("archive", world.production.cluster_id)),
         ):
             before = len(server.operations) if server else 0
             counts = counted.of(work)
