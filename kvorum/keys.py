@@ -23,6 +23,8 @@ import struct
 from pathlib import Path
 from typing import NamedTuple
 
+from kvorum._key_paths import check_key_path
+
 __all__ = ["Curve"]
 
 NODE_KEY_NAME = "kvorum-native.key"
@@ -51,13 +53,15 @@ class Curve(NamedTuple):
         """Read the cluster's public key and the client's secret one.
 
         Raises:
-          ValueError: only one of the files is given, or one is damaged or has no such key.
+          ValueError: only one of the files is given, a path is empty, or a file is damaged or has no such key.
           OSError: a file can't be read.
         """
-        if not server_key and not client_key:
+        if server_key is None and client_key is None:
             return None
-        if not server_key or not client_key:
+        if server_key is None or client_key is None:
             raise ValueError("CURVE needs two files: the cluster's public key and the client's secret key")
+        check_key_path("the cluster's CURVE key", server_key)
+        check_key_path("the client's CURVE key", client_key)
         return cls(_load(server_key)[0], *_load_pair(client_key))
 
 
@@ -115,7 +119,8 @@ def is_loopback(address: str) -> bool:
 
 
 class Keyring:
-    """The CURVE keys of one client, which its transports share. The arguments and errors are those of Curve.of.
+    """The CURVE keys of one client, which its transports share. The arguments and errors are those of Curve.of,
+    except that "" stands for a flag of kvorumctl that was not given.
 
     Once a client has used a node key, and as long as that file exists, it accepts neither a loopback peer without a key
     nor a key file that another account owns. Otherwise a process that takes the port while the node restarts would
@@ -125,13 +130,23 @@ class Keyring:
     def __init__(
         self, server_key: str | os.PathLike[str] | None = None, client_key: str | os.PathLike[str] | None = None
     ) -> None:
-        self.given = Curve.of(server_key, client_key)
+        self.given = Curve.of(server_key or None, client_key or None)
         """The keys from the files that the program has named, as of the last time that those were usable."""
         self.found: Curve | None = None
         """The node key of the node that has last responded to Hello, if no keys are given. Watches use it too."""
         # The program may change its directory. Links are not resolved: Kubernetes replaces secrets by changing one.
         self._files = [Path(path).absolute() for path in (server_key, client_key) if path]
         self._used_file = ""
+
+    @classmethod
+    def of_arguments(
+        cls, server_key: str | os.PathLike[str] | None, client_key: str | os.PathLike[str] | None
+    ) -> Keyring:
+        """The keys for the arguments of a Python client. An empty path is refused: it must not turn CURVE off."""
+        for argument, path in (("curve_server_key", server_key), ("curve_client_key", client_key)):
+            if path is not None:
+                check_key_path(argument, path)
+        return cls(server_key, client_key)
 
     def adopt(self, other: Keyring) -> None:
         """Continue with the keys of another client, even if their files are unusable now."""

@@ -12,8 +12,10 @@ from __future__ import annotations
 
 import ssl
 import threading
-from collections.abc import Callable
 from pathlib import Path
+from typing import NoReturn
+
+from kvorum._key_paths import check_key_path
 
 _CIPHERS = "@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"
 """The cipher suites for TLS 1.2. All have forward secrecy, like those that Go offers."""
@@ -32,28 +34,21 @@ def client_context(ca_file: str | None = None) -> ssl.SSLContext:
     return context
 
 
-def from_files(
-    ca_file: str = "",
-    cert_file: str = "",
-    key_file: str = "",
-    verify: bool = True,
-    *,
-    passphrase: Callable[[], str] | None = None,
-) -> ssl.SSLContext:
-    """The context for etcdctl's --cacert, --cert and --key. `passphrase` is called if the key is encrypted.
-
-    Raises ValueError, which names the unusable file.
-    """
+def from_files(ca_file: str = "", cert_file: str = "", key_file: str = "", verify: bool = True) -> ssl.SSLContext:
+    """The context for etcdctl's --cacert, --cert and --key. Raises ValueError, which names the unusable file."""
     try:
-        for path in filter(None, (ca_file, cert_file, key_file)):
+        for flag, path in (("--cacert", ca_file), ("--cert", cert_file), ("--key", key_file)):
+            if not path:
+                continue
+            check_key_path(flag, path)
             if not Path(path).is_fifo():  # closing a named pipe would discard its content
                 open(path, "rb").close()  # the errors of the ssl module do not name the file
     except OSError as error:
-        raise ValueError(f"--cacert, --cert and --key: {error}") from None
+        raise ValueError(f"--cacert, --cert and --key: {error}" if error.filename else error.strerror) from None
     context = _trusting(ca_file, "--cacert")
     if cert_file:
         _trusting(cert_file, "--cert")  # only a check, so that a damaged certificate is not blamed on the key
-        _identify(context, cert_file, key_file or cert_file, passphrase)
+        _identify(context, cert_file, key_file or cert_file)
     elif key_file:
         raise ValueError("--key needs --cert")
     if not verify:
@@ -79,20 +74,15 @@ def _trusting(path: str, flag: str) -> ssl.SSLContext:
         raise ValueError(f"{flag}: {path} is damaged, or has no certificate in PEM form: {error}") from None
 
 
-def _identify(context: ssl.SSLContext, cert: str, key: str, passphrase: Callable[[], str] | None) -> None:
+def _identify(context: ssl.SSLContext, cert: str, key: str) -> None:
     """Load the client's certificate and key into `context`. Raises ValueError, which names the cause."""
-    is_encrypted = False
 
-    def decrypt() -> str:
-        nonlocal is_encrypted
-        is_encrypted = True
-        return passphrase() if passphrase else ""
+    def refuse_passphrase() -> NoReturn:  # OpenSSL would prompt for each connection
+        raise ValueError(f"--key: {key} is encrypted: decrypt it with `openssl pkey`")
 
     try:
-        context.load_cert_chain(cert, key, decrypt)
+        context.load_cert_chain(cert, key, refuse_passphrase)
     except OSError as error:
         if getattr(error, "reason", "") in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             raise ValueError(f"--key: {key} is damaged, or is not the key of {cert}") from None
-        if is_encrypted:
-            raise ValueError(f"--key: {key} is encrypted, and the passphrase is wrong or missing") from None
         raise ValueError(f"--key: {key} is damaged, or has no private key in PEM form: {error}") from None

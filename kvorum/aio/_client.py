@@ -134,7 +134,7 @@ class Client(BrowseMethods):
             login=Login.of(user, password),
             exactly_once=exactly_once,
         )
-        keys = self._keys = Keyring(curve_server_key, curve_client_key)
+        keys = self._keys = Keyring.of_arguments(curve_server_key, curve_client_key)
         self._driver: ChannelDriver[Connection] = ChannelDriver(
             self._channel, self._run_callbacks, self._restart, keys, FallbackTransport
         )

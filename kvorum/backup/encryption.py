@@ -17,6 +17,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
 
+from kvorum._key_paths import check_key_path
 from kvorum._shared.filesystem import is_file
 from kvorum.backup.objects import import_extra
 from kvorum.backup.streams import CHUNK_BYTES, as_chunks
@@ -54,7 +55,7 @@ def load_recipients(values: Iterable[str]) -> Recipients:
     """Parse public keys. Each value is a key (`age1...`, `ssh-ed25519 ...`, `ssh-rsa ...`) or a file of keys."""
     recipients = []
     for value in values:
-        # A private key is refused by _parse_recipient(). If it were taken for a file name, an error would print it.
+        # A private key is refused by _parse_recipient().
         if _SECRET.search(value) or (_RECIPIENT.match(value.strip()) and not _is_file(value)):
             recipients.append(_parse_recipient(value.strip(), "the recipient"))
             continue
@@ -111,8 +112,6 @@ def _parse_recipient(text: str, place: str) -> Any:
 
 
 def _read_identities(path: str) -> Identities:
-    if _SECRET.search(path):
-        raise EncryptionError("--age-identity takes the name of a file, not the key itself")
     pyrage = _pyrage()
     text = _read_key_file(path, "identity")
     if text.startswith((MAGIC.decode(), "-----BEGIN AGE ENCRYPTED FILE-----")):
@@ -143,6 +142,12 @@ def _is_file(path: str) -> bool:
 
 
 def _read_key_file(path: str, kind: str) -> str:
+    try:
+        check_key_path(f"the {kind} file", path)
+    except OSError as error:
+        raise EncryptionError(f"cannot read {error.strerror}") from None
+    except ValueError as error:
+        raise EncryptionError(str(error)) from None
     try:
         with open(path, "rb") as file:
             content = file.read(KEY_FILE_BYTES_MAX + 1)

@@ -39,8 +39,6 @@ class GrpcOptions(NamedTuple):
     """Whether the URL is the default one, which the user has not named."""
     is_library: bool = False
     """Whether the client belongs to an application, which may run for long, and not to one of kvorum's commands."""
-    loaded_tls: object = None
-    """An ssl.SSLContext for every connection, so that the files of `tls` are not read again. Opaque to the core."""
 
 
 class Chosen(str):

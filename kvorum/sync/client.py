@@ -126,7 +126,8 @@ class Client(WatchMethods, BrowseMethods):
       grpc_options: python-etcd3's option. It has no effect.
     Raises:
       ValueError: an endpoint has another form or cannot use the given certificates or keys, a timeout is not
-        positive, only one of `user` and `password` is given, a CURVE key file is invalid, or a TLS file is unusable.
+        positive, only one of `user` and `password` is given, a path is empty, a CURVE key file is invalid, or a TLS
+        file is unusable.
       OSError: a CURVE key file cannot be read.
     """
 
@@ -167,7 +168,7 @@ class Client(WatchMethods, BrowseMethods):
                 exactly_once=exactly_once,
             )
 
-        self._keys = Keyring(curve_server_key, curve_client_key)
+        self._keys = Keyring.of_arguments(curve_server_key, curve_client_key)
         self._engine = Engine(new_channel, self._keys)
         self._channel = self._engine.channel
         self._closed = False

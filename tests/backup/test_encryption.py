@@ -156,7 +156,7 @@ def test_bad_keys_are_explained_without_showing_a_secret(tmp_path: Path, key: Ke
         (load_recipients, key.secret, "is a private key"),
         (load_recipients, str(key.path), "line 3 of .* is a private key"),
         (load_recipients, key.recipient[:-1], "not a valid public key"),
-        (load_recipients, "", "cannot read"),
+        (load_recipients, "", "is empty"),
         (load_recipients, file("# nothing\n"), "contains no key"),
         (load_identities, key.secret, "name of a file"),
         (load_identities, file(key.recipient), "is a public key"),

@@ -12,21 +12,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import ssl
-from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from kvorum._connections import tls_causes, tls_contexts
 from kvorum._connections.grpc.http2 import Http2, NotHttp2
 from kvorum._connections.resolver import Rotation, addresses_of, are_several_hosts, is_closed_port
-from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, GrpcOptions, Tls
+from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, Tls
 
 DIAGNOSIS_SECONDS = 1.0
-KEY_BYTES_MAX = 1 << 20
 
-_ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")
 _CLOSED = (EOFError, ConnectionResetError, BrokenPipeError, ssl.SSLError, NotHttp2)
 
 
@@ -39,32 +35,21 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
     for flag, path in (("--cert", tls.cert_file), ("--key", tls.key_file)):
         if os.path.exists(path) and Path(path).is_fifo():
             raise ValueError(f"{flag}: {path} is a pipe, but it is read again for each connection: name a file")
-    key = tls.key_file or tls.cert_file
-    with suppress(OSError), open(key, "rb") as file:  # from_files() reports an unreadable file
-        if _ENCRYPTED.search(file.read(KEY_BYTES_MAX)):  # OpenSSL would prompt for each connection
-            raise ValueError(f"--key: {key} is encrypted: decrypt it with `openssl pkey`")
     context = tls_contexts.from_files(*tls)
     context.hostname_checks_common_name = False  # as in Go: a user's certificate must not pass for a host's
     return context
 
 
-def _context_for(options: GrpcOptions) -> ssl.SSLContext:
-    if isinstance(options.loaded_tls, ssl.SSLContext):
-        return options.loaded_tls
-    return tls_context(options.tls)
-
-
 async def dial(url: ClientUrl, rotation: Rotation | None = None) -> Http2:
     """Open an HTTP/2 connection to a client URL. Raises Misconfigured, OSError or EOFError.
 
-    Unless the URL's options have a `loaded_tls` context, the TLS files are read again, so a long-running command picks
-    up renewed certificates. A host name is resolved in this thread, which blocks the event loop. In an executor, a
-    silent name server would delay the program's exit.
+    The TLS files are read again, so a long-running command picks up renewed certificates. A host name is resolved in
+    this thread, which blocks the event loop. In an executor, a silent name server would delay the program's exit.
     """
     if not (url.startswith("unix") or _is_host_and_port(url)):
         raise Misconfigured("expected HOST:PORT without a user, and an IPv6 address in brackets, as in [::1]:2379")
     try:
-        context = _context_for(url.options) if url.startswith(TLS_SCHEMES) else None
+        context = tls_context(url.options.tls) if url.startswith(TLS_SCHEMES) else None
     except ValueError as error:
         raise Misconfigured(str(error)) from None
     if url.startswith("unix"):
