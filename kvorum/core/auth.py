@@ -13,7 +13,6 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from kvorum import _deprecation
 from kvorum import etcd_pb2 as pb
 from kvorum.core.api import Request
 from kvorum.results import Permission
@@ -85,11 +84,10 @@ def add_user(
       hash: a bcrypt hash to use instead of `password`, for importing a user from another cluster.
     Raises:
       UserExists, UserEmpty.
+      ValueError: not exactly one of `password`, `no_password` and `hash` is given. An empty password counts as none.
     """
-    if no_password and (password or hash):
-        _deprecation.ignored("password" if password else "hash", "with no_password")
-    elif password and hash:
-        _deprecation.ignored("password", "with hash")
+    if sum(map(bool, (password, no_password, hash))) != 1:
+        raise ValueError("add_user() needs exactly one of a password that is not empty, no_password=True and hash")
     request = pb.AuthUserAddRequest(name=name, password=password, options=pb.UserAddOptions(no_password=no_password))
     if hash:
         request.is_hashed = True

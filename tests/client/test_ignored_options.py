@@ -1,14 +1,14 @@
-"""An argument without effect causes a warning. The call still works, as it did in the releases."""
+"""An argument without effect causes a warning, or an error if ignoring it could weaken protection."""
 
 from __future__ import annotations
 
-from base64 import b64encode
+import asyncio
+from typing import Any
 
 import pytest
 
 import kvorum
-from kvorum import etcd_pb2 as pb
-from kvorum.core import auth
+import kvorum.aio
 from tests.client.fake import FakeNode
 
 
@@ -32,9 +32,21 @@ def test_a_deletion_goes_on(node: FakeNode) -> None:
             assert client.delete("a", prev_kv=True) is True
 
 
-def test_a_hash_overrides_a_password() -> None:
-    with pytest.warns(UserWarning, match="password has no effect with hash"):
-        request = auth.add_user("ada", "secret", hash=b"$2a$")
-    assert pb.AuthUserAddRequest.FromString(request.payload).hashedPassword == b64encode(b"$2a$").decode()
-    with pytest.warns(UserWarning, match="password has no effect with no_password"):
-        auth.add_user("ada", "secret", no_password=True)
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"password": "secret", "hash": b"$2a$"},
+        {"password": "secret", "no_password": True},
+        {"hash": b"$2a$", "no_password": True},
+        {"password": ""},
+    ],
+)
+def test_a_user_needs_exactly_one_way_to_log_in(node: FakeNode, arguments: dict[str, Any]) -> None:
+    async def add() -> None:
+        async with kvorum.aio.client(node.address) as client:
+            await client.add_user("ada", **arguments)
+
+    with kvorum.client(node.address) as client, pytest.raises(ValueError, match="exactly one of"):
+        client.add_user("ada", **arguments)
+    with pytest.raises(ValueError, match="exactly one of"):
+        asyncio.run(add())
