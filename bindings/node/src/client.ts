@@ -75,7 +75,7 @@ function transportFor(options: ClientOptions): Transport {
   return new Transport({
     credentials: anonymous ? undefined : { name: text("user", user!), password: checkPassword(password!) },
     seeds: seeds.map(parseAddress),
-    curve: curve && loadCurveKeys(curve),
+    curve: curve === undefined || curve === null ? undefined : loadCurveKeys(curve),
     timeout: milliseconds("timeout", timeout),
     discover,
     spread,

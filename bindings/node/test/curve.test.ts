@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
+import { inspect } from "node:util";
 import { curveKeyPair, Reply, Router } from "zeromq";
 import { Client } from "../src";
 
@@ -26,4 +27,27 @@ test("a key that the node does not allow is refused before the deadline", async 
     for await (const [version, id] of authenticator) await authenticator.send([version, id, "400", "", "", ""]);
   })();
   await assert.rejects(client.get("k"), /RefusedError: .* does not allow this client's CURVE key/);
+});
+
+test("no error repeats a secret key that stands in place of its path", (t) => {
+  const { publicKey, secretKey } = curveKeyPair();
+  const directory = mkdtempSync(join(tmpdir(), "kvorum-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const serverKey = join(directory, "server.key");
+  writeFileSync(serverKey, `public-key = "${publicKey}"`);
+  const isSilent = (error: unknown) => {
+    const shown = inspect(error);
+    return /Error: curve/.test(shown) && !shown.includes(secretKey.slice(0, 8)) && !shown.includes("<Buffer");
+  };
+  for (const key of [secretKey, `curve\n    secret-key = "${secretKey}"\n`, Buffer.from(secretKey)] as string[]) {
+    assert.throws(() => new Client({ curve: { serverKey, clientKey: key } }), isSilent);
+    assert.throws(() => new Client({ curve: { serverKey: key } }), isSilent);
+  }
+  assert.throws(() => new Client({ curve: secretKey as never }), isSilent);
+  assert.throws(() => new Client({ curve: { serverKey: "missing.key" } }), /missing\.key/);
+});
+
+test("an empty path does not turn CURVE off", () => {
+  assert.throws(() => new Client({ curve: { serverKey: "" } }), /curve.serverKey must be a nonempty string/);
+  assert.throws(() => new Client({ curve: "" as never }), /curve must be an object/);
 });

@@ -26,7 +26,6 @@ import io.kvorum.proto.HeaderResponse;
 import io.kvorum.proto.Permission;
 import io.kvorum.proto.UserAddOptions;
 import java.util.List;
-import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 
 /** Manages users, roles and permissions. Changes are not covered by exactly-once retries. */
@@ -53,7 +52,7 @@ public final class Auth {
 
     public CompletableFuture<Void> addUser(String user, String password) {
         return change(Method.USER_ADD, AuthUserAddRequest.newBuilder().setName(name("user", user))
-                .setPassword(Objects.requireNonNull(password, "password")));
+                .setPassword(name("password", password)));
     }
 
     /** Adds a user without a password, who is identified by a CURVE key or a certificate. */

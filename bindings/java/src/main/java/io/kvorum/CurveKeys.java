@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.util.function.Function;
 import java.util.regex.Matcher;
@@ -16,6 +17,8 @@ import org.zeromq.ZMQ;
  */
 final class CurveKeys {
     private static final String Z85_KEY = "[0-9a-zA-Z.\\-:+=^!/*?&<>()\\[\\]{}@%$#]{40}";
+    /** A plain name that is shorter than any key, or that has a suffix such as ".key". */
+    private static final Pattern HARMLESS = Pattern.compile("[\\w./-]{1,31}|[\\w./@~-]+\\.[a-z_]+");
 
     record Pair(byte[] publicKey, byte[] secretKey) { }
 
@@ -26,8 +29,8 @@ final class CurveKeys {
 
     /** Throws if a file is unusable now. */
     CurveKeys(Path serverFile, Path clientFile) {
-        this.serverFile = serverFile;
-        this.clientFile = clientFile;
+        this.serverFile = keyPath("serverKey", serverFile);
+        this.clientFile = keyPath("clientKey", clientFile);
         server = readPublic(serverFile);
         client = readPair(clientFile);
     }
@@ -40,6 +43,18 @@ final class CurveKeys {
     synchronized Pair client() {
         client = reread(clientFile, CurveKeys::readPair, client);
         return client;
+    }
+
+    /** Returns {@code file} if errors may repeat it. A value that names no file could be the secret key itself. */
+    private static Path keyPath(String name, Path file) {
+        if (file.toString().isEmpty()) {
+            throw new IllegalArgumentException(name + " must not be empty");
+        }
+        if (HARMLESS.matcher(file.toString()).matches() || Files.exists(file)) {
+            return file;
+        }
+        throw new UncheckedIOException("cannot read the CURVE key: " + name + " takes the name of a file, not the key"
+                + " itself. The value is not shown, because it could be a key", new NoSuchFileException(name));
     }
 
     private static <T> T reread(Path file, Function<Path, T> read, T last) {
