@@ -1,7 +1,7 @@
 """Finds valid YAML that does not mean what it appears to, such as `password: &Xy7z`, whose value is empty.
 
-Text that would be lost or misread is refused. Two things are common in sound files, so they keep YAML's meaning and get
-a warning: an unused anchor before a value, and a character like a space in the middle of a text. Pure.
+Text that would be lost or misread is refused. Three things are common in sound files, so they keep YAML's meaning and
+get a warning: a block without lines, an unused anchor before a value, and a character like a space in a text. Pure.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from typing import Any
 
 import yaml
 
-from kvorum.keyfiles.tree import EXCERPT, FileError, Map
+from kvorum.keyfiles.tree import EXCERPT, FileError, Map, Node, Scalar
 
 _SPACE = "[\xa0\xad\u1680\u2000-\u200b\u200e\u200f\u202a-\u202f\u205f\u2060\u3000\ufeff]"
 FALSE_SPACE = re.compile(_SPACE)
 """Matches the characters that look like a space or like nothing, but that YAML treats as letters."""
 _AT_EDGE = re.compile(f"^{_SPACE}|{_SPACE}$")
 _AS_SEPARATOR = re.compile(rf"^(?:-|\S+:){_SPACE}")
-_BEFORE_COMMENT = re.compile(f"{_SPACE}#")
-_AFTER_SYNTAX = re.compile(f":{_SPACE}| -{_SPACE}")
+_BEFORE_COMMENT = re.compile(f"{_SPACE}#+ ")
+_BESIDE_SYNTAX = re.compile(f"{_AT_EDGE.pattern}|:{_SPACE}| -{_SPACE}|{_SPACE}#")
 _ATTACHED_COMMENT = re.compile(r"[ \t]*#++\S")
 _QUOTE = "If it is part of the text, quote that"
 _FOR_EMPTY = 'For an empty value, write ""'
@@ -34,6 +34,11 @@ def false_space_advice(character: str) -> str:
 
 def _mistake(event: Any, problem: str) -> FileError:
     return FileError(event.start_mark.line + 1, problem)
+
+
+def _same(one: Node, other: Node) -> bool:
+    """Whether two nodes come from the same anchor, or are scalars with the same text."""
+    return one is other or (isinstance(one, Scalar) and isinstance(other, Scalar) and one.text == other.text)
 
 
 class Pitfalls:
@@ -53,7 +58,7 @@ class Pitfalls:
         if event.style:  # a quoted string or a block
             if event.style in "|>" and not event.value:
                 problem = f"{event.style} begins a block without lines, so the value is empty"
-                raise _mistake(event, f"{problem}. {_QUOTE}. {_FOR_EMPTY}")
+                self._report(event, f"{problem}. {_QUOTE}", is_mistake=False)
             return
         if event.anchor:
             self._unused_anchors.setdefault(event.anchor, []).append(event)
@@ -75,18 +80,18 @@ class Pitfalls:
             raise FileError(key.start_mark.line + 1, f"{problem}. {advice}", repr(name[:100]))
 
     def check_merges(self, node: Map, merges: list[Map]) -> None:
-        """Refuse several merge keys (`<<`) of a map that supply the same key: parsers disagree on which one counts.
+        """Refuse several merge keys (`<<`) of a map that give a key different values: parsers disagree on which wins.
 
         `node` has the map's own pairs, and `merges` has one map for each `<<`.
         """
         own = {key.text for key, _ in node.pairs}
-        inherited: set[str | bytes] = set()
+        inherited: dict[str | bytes, Node] = {}
         for merge in merges:
-            names = {key.text for key, _ in merge.pairs} - own
-            if names & inherited:
+            supplied = {key.text: value for key, value in merge.pairs if key.text not in own}
+            if any(not _same(inherited[name], supplied[name]) for name in inherited.keys() & supplied.keys()):
                 advice = "Write `<<: [*first, *second]`, where the first takes precedence"
-                raise FileError(merge.line, f"an earlier << has some of the same keys. {advice}")
-            inherited |= names
+                raise FileError(merge.line, f"an earlier << has other values for the same keys. {advice}")
+            inherited |= supplied
 
     def note_alias(self, anchor: str) -> None:
         self._unused_anchors.pop(anchor, None)
@@ -107,8 +112,8 @@ class Pitfalls:
     def _check_spaces(self, event: Any, is_key: bool) -> None:
         """Report a character in an unquoted scalar that looks like a space, such as U+00A0, but is text in YAML.
 
-        It is an error at the edge of a key or a value, before a #, or after the "-" or "key:" that begins a line. It
-        gets a warning elsewhere in a key, or after YAML's other punctuation.
+        It is an error at the edge of a key, before a comment, or after the "-" or "key:" that begins a line. It gets a
+        warning elsewhere in a key, at the edge of a value, or beside YAML's other punctuation.
         """
         space = FALSE_SPACE.search(event.value)
         if space is None:
@@ -117,8 +122,9 @@ class Pitfalls:
         begins_line = not self._lines[mark.line][: mark.column].strip(" -")
         # With a real space, "- x" or "key: x" would be a list element or a pair. With this character it is plain text.
         hides_level = begins_line and _AS_SEPARATOR.match(event.value)
-        is_mistake = bool(hides_level or _AT_EDGE.search(event.value) or _BEFORE_COMMENT.search(event.value))
-        if is_mistake or is_key or _AFTER_SYNTAX.search(event.value):
+        changes_key = is_key and _AT_EDGE.search(event.value)
+        is_mistake = bool(hides_level or changes_key or _BEFORE_COMMENT.search(event.value))
+        if is_mistake or is_key or _BESIDE_SYNTAX.search(event.value):
             self._report(event, false_space_advice(space[0]), is_mistake=is_mistake)
 
     def _report(self, event: Any, problem: str, *, is_mistake: bool) -> None:
