@@ -26,6 +26,9 @@ applies the deletion of its keys like any other change. If a lease expired while
 deleted keys that the source still has, and `next` is reset to the beginning. That rereads all keys, but writes only the
 differences. The same happens if the source has compacted changes that the copier still needs.
 
+A page never replaces or deletes a key that another client has written in the target during the migration, for example
+after it has moved too early. The copier recognises its own writes: their revision has also written the position.
+
 The target assigns its own revisions and versions, since etcd's API can't set them. Pure.
 """
 
@@ -140,6 +143,7 @@ class Copier:
         self.clock = clock
         self._pages = Pages(source, target, self.end)
         self._began = False
+        self._approved = 0  # the target's keys up to this revision may be replaced, whoever has written them
         self._saved: bytes | None = None  # the position as it is in the target
         self._saved_at = 0.0
         self._feed: Feed | None = None
@@ -177,6 +181,10 @@ class Copier:
         self._refuse_overlap(positions)
         self.keys = self.left = head.count
         self._saved = None if stored is None else stored.value
+        if overwrite and not self._began:
+            self._approved = self.target.call(Method.RANGE, pb.RangeRequest(key=KEY)).header.revision
+        elif stored is not None:  # older keys have needed `overwrite` when the migration began
+            self._approved = max(self._approved, stored.create_revision)
         if stored is None:
             if target_keys and not overwrite:
                 raise Stop(
@@ -365,6 +373,7 @@ class Copier:
         except errors.Compacted:  # the feed will advance the position to a newer revision
             self._has_arrived(0.1)
             return
+        self._refuse_foreign(kv for key, kv in piece.target.items() if not same(kv, piece.source.get(key)))
         changes: dict[bytes, pb.KeyValue | None] = {}
         size = 0
         for key in sorted(piece.source.keys() | piece.target.keys()):
@@ -379,6 +388,26 @@ class Copier:
                 size = 0
         self._write(changes, self.position._replace(next=piece.next))
         self.left = piece.left - len(piece.source)
+
+    def _refuse_foreign(self, replaced: Iterable[pb.KeyValue]) -> None:
+        """Raise Stop unless each of these keys of the target is approved, or its history shows that a copier wrote
+        it."""
+        keys = {kv.mod_revision: kv.key for kv in replaced if kv.mod_revision > self._approved}
+        requests = [pb.RangeRequest(key=self._key, revision=revision) for revision in keys]
+        responses = self.target.calls(Method.RANGE, requests) if requests else []
+        for (revision, key), response in zip(keys.items(), responses, strict=True):
+            if isinstance(response, errors.Compacted):
+                cause = "the target's history no longer shows who has written it"
+            elif isinstance(response, errors.KvorumError):
+                raise response
+            elif any(position.mod_revision == revision for position in response.kvs):
+                continue
+            else:
+                cause = "another client has written it during the migration"
+            raise Stop(
+                f"the copy would replace or delete the target's key {printable(key)}, but {cause}. --overwrite shows "
+                "all such keys, and asks"
+            )
 
     # ---- writing
 

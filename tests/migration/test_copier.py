@@ -238,6 +238,48 @@ def test_a_target_follows_one_source(source: Cluster, clock: Clock) -> None:
         copy(target, target, clock)
 
 
+def interrupt_and_compact(source, target, clock):
+    """Copy all keys, and let the source change app/1 and compact that change, so that the next run compares again."""
+    copier = Copier(source, target, b"", "interrupted", clock)
+    copier.begin()
+    copier.step(0)
+    source.store.put(b"app/1", b"new")
+    source.store.delete(b"app/2")
+    source.store.compact(source.revision)
+    source.store.sweep()
+
+
+@pytest.mark.parametrize("key", [b"app/3", b"zone"])
+def test_a_resumed_copy_keeps_what_others_have_written_in_the_target(source, clock, key):
+    target = Cluster(2, clock)
+    interrupt_and_compact(source, target, clock)
+    target.store.put(key, b"moved early")
+    for _ in range(2):
+        with pytest.raises(Stop, match=f"key {key.decode()}, but another client has written it"):
+            copy(source, target, clock)
+    assert target.contents()[key] == (b"moved early", 0)
+    copy(source, target, clock, overwrite=True)
+    assert target.contents() == source.contents()
+
+
+def test_a_key_of_unknown_origin_is_replaced_only_on_request(source, clock):
+    target = Cluster(2, clock)
+    interrupt_and_compact(source, target, clock)
+    target.store.compact(target.store.put(b"zone", b"1").header.revision)
+    with pytest.raises(Stop, match="no longer shows who has written it"):
+        copy(source, target, clock)
+    copy(source, target, clock, overwrite=True)
+    assert target.contents() == source.contents()
+
+
+def test_an_interrupted_overwrite_resumes_without_the_option(source, clock):
+    target = Cluster(2, clock)
+    target.store.put(b"zone", b"other")
+    Copier(source, target, b"", "interrupted", clock).begin(overwrite=True)
+    copy(source, target, clock)
+    assert target.contents() == source.contents()
+
+
 def test_differences_are_named(source: Cluster, clock: Clock) -> None:
     target = Cluster(2, clock)
     copier = Copier(source, target, b"", "copier", clock)
