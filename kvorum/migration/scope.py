@@ -1,6 +1,6 @@
 """Chooses the ranges that a migration copies, and finds the keys that --overwrite would destroy in them.
 
-    etcd    billing/ ──finished──▶ kvorum    kvorum/migration/billing/ records that
+    etcd    billing/ ──finished──▶ kvorum    a key under kvorum/migration/ records that
             shop/
             billing/ ◀──way back──           only this range, because etcd's other keys are still in use
 

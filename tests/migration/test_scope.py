@@ -142,7 +142,7 @@ def test_overwrite_is_refused_outside_the_finished_migrations(site):
 def test_a_damaged_record_does_not_widen_the_way_back(site):
     site.move("billing/")
     site.kvorum.store.put(KEY + b"billing/", b"?")
-    site.refuse(f"{BACK} --yes", "Delete its key kvorum/migration/billing/ there")
+    site.refuse(f"{BACK} --yes", f"Delete its key {KEY.decode()}billing/ there")
     site.kvorum.store.delete(KEY + b"billing/")
     site.succeed(f"{BACK} --prefix=billing/")
     assert not changed(site.etcd)

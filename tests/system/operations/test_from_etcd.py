@@ -151,7 +151,7 @@ def test_programs_move_while_they_write_and_return(site: Site, cluster: Cluster)
         site.finish(back_finish)
         assert contents(site.etcd) == theirs | contents(site.kvorum) != theirs
         client.delete_prefix("")
-        etcdctl(site.etcd, "del", "kvorum/migration/billing/", check=True)
+        etcdctl(site.etcd, "del", "--prefix", "kvorum/migration/", check=True)
 
         with writing(site.etcd):
             with site.run(copy) as copier:
