@@ -10,6 +10,7 @@ that exist only at the destination are kept. Leases are not copied.
 from __future__ import annotations
 
 import os
+import secrets
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -35,6 +36,7 @@ READ_ATTEMPTS = 3
 """How many times in a row an outage may end the read of the source without a new key, before the initial copy fails."""
 TXN_BYTES_MAX = 1 << 20
 """Size limit of a transaction with more than one operation. A node's request limit is 1.5 MiB."""
+PROBE_TTL_SECONDS = 60
 
 
 @click.command("make-mirror", cls=Command, short_help="Makes a mirror at the destination cluster")
@@ -96,11 +98,31 @@ def make_mirror(
     protocols = Protocols(options, secured, secured, settings.protocols.has_curve)
     dest_settings = replace(settings, endpoints=words[0].split(","), protocols=protocols)
     with settings.connected() as source, dest_settings.client_of(login, dest_settings.endpoints) as destination:
+        if new_prefix.startswith(prefix) and _is_same_cluster(source, destination):
+            raise Failure(
+                Exit.BAD_ARGS,
+                "nothing was changed: the destination is the source's own cluster, so the mirror would copy its own "
+                "writes forever. Name another cluster, or a --dest-prefix outside --prefix",
+            )
         mirror = Mirror(source, destination, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops)
         with mirror.reported():
             # Without --rev, copy all keys first, and follow from the revision after the copy's.
             mirror.follow(rev or mirror.copy() + 1)
     raise Failure(Exit.ERROR, "the watch at the source has ended")
+
+
+def _is_same_cluster(source: Client, destination: Client) -> bool:
+    """Whether both clients reach one cluster.
+
+    Separate clusters with the same settings, as in two containers, have the same ID. So if the IDs are equal, this
+    grants a lease at the destination, and looks for it at the source. After a crash, that lease expires.
+    """
+    if source.hello().header.cluster_id != destination.hello().header.cluster_id:
+        return False
+    lease = destination.lease_grant(PROBE_TTL_SECONDS, 1 + secrets.randbits(62)).ID
+    is_shared = source.get_lease_info(lease, keys=False).grantedTTL > 0
+    destination.revoke_lease(lease)
+    return is_shared
 
 
 class Mirror:

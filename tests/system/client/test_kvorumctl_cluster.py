@@ -166,6 +166,16 @@ def test_a_mirror_copies_the_keys_and_then_every_change(cluster: Cluster) -> Non
             process.kill()  # otherwise a failure would wait for its end
 
 
+@pytest.mark.parametrize("flags", ["", "--prefix=own/", "--prefix=own/ --dest-prefix=own/copy/"])
+def test_a_mirror_refuses_to_copy_its_own_writes(cluster, flags):
+    first = cluster.endpoint(0)
+    assert kvorumctl(first, "put", "own/a", "1").code == 0
+    before = kvorumctl(first, "get", "own/", "--prefix", "-w", "json").out
+    refused = kvorumctl(first, "make-mirror", cluster.endpoint(1), *flags.split())
+    assert (refused.code, "the source's own cluster" in refused.err) == (128, True)
+    assert kvorumctl(first, "get", "own/", "--prefix", "-w", "json").out == before
+
+
 def test_the_leadership_moves_to_the_member_that_is_named(cluster: Cluster) -> None:
     members = {
         line.split(", ")[2]: line.split(", ")[0]
