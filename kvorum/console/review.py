@@ -111,6 +111,12 @@ _lock = threading.Lock()
 """The lock for `_reviews` and their plans. While a plan is being applied, only its worker thread may use it."""
 
 
+def is_applying() -> bool:
+    """Whether a confirmed plan is still being written."""
+    # Without the lock, whose holder may be waiting for the cluster.
+    return any(review.is_running for review in list(_reviews.values()))
+
+
 def respond(make: Callable[[], Review]) -> ResponseReturnValue:
     """Handle a request for the review page. A POST confirms the plan that the URL names. A GET shows that plan's state,
     or else a new plan from `make`."""

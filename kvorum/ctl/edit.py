@@ -129,13 +129,17 @@ def _write_copy(kv: pb.KeyValue) -> Path:
 def _run_editor(editor: str, copy: Path) -> tuple[int, bool]:
     """Run the editor on the copy. Returns its exit code, and whether SIGINT has arrived meanwhile.
 
-    As in git, the shell splits `editor` into words. Ctrl-C goes to the editor, and does not stop kvorumctl.
+    As in git, the shell splits `editor` into words. Ctrl-C goes to the editor, and does not stop kvorumctl. SIGTERM
+    and SIGHUP stop only kvorumctl, because the editor may have unsaved text.
     """
     command = [editor, str(copy)] if shutil.which(editor) else ["sh", "-c", f'{editor} "$@"', "sh", str(copy)]
     interrupts: list[int] = []
     handler = signal.signal(signal.SIGINT, lambda number, _: interrupts.append(number))
     try:
-        status = subprocess.run(command, check=False).returncode
+        status = subprocess.Popen(command).wait()  # run() would kill the editor at an interrupt
+    except KeyboardInterrupt:
+        print(f"\nInterrupted. The key is unchanged, and the editor's file is kept: {copy}", file=sys.stderr)
+        raise
     except OSError as error:
         shutil.rmtree(copy.parent)
         raise Failure(Exit.IO, f"cannot start the editor ({editor}): {error.strerror}") from None

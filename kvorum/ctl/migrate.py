@@ -8,7 +8,8 @@ from __future__ import annotations
 import secrets
 import sys
 import time
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from time import monotonic
 
 import click
@@ -157,7 +158,7 @@ def migrate(
             display.end()
         leases = [copier.leases for copier, report in zip(copiers, reports, strict=True) if report.leases]
         try:
-            with suppress(KeyboardInterrupt):  # the user ends the hold
+            with _until_ctrl_c():
                 for report in reports:
                     found = f"{report.keys:,} keys, {report.leases:,} leases, hash {report.hash}"
                     display.line(f"Equal at revision {report.revision}: {found}")
@@ -167,6 +168,16 @@ def migrate(
                 _release(leases, display)
         finally:
             display.end()
+
+
+@contextmanager
+def _until_ctrl_c() -> Iterator[None]:
+    """Let Ctrl-C end the block without an error. SIGTERM and SIGHUP, which raise a subclass, still end the command."""
+    try:
+        yield
+    except KeyboardInterrupt as interrupt:
+        if type(interrupt) is not KeyboardInterrupt:
+            raise
 
 
 def _user(text: str, password: str) -> tuple[str, str] | None:

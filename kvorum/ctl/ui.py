@@ -6,7 +6,6 @@ import html
 import logging
 import os
 import secrets
-import signal
 import socket
 import sys
 import tempfile
@@ -43,7 +42,7 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
     try:
         from waitress.server import create_server
 
-        from kvorum.console import app
+        from kvorum.console import app, review
     except ModuleNotFoundError as error:
         install = f"{advice.quoted(sys.executable)} -m pip install flask waitress"
         raise Failure(Exit.BAD_FEATURE, f"the console needs the extra `ui` ({error}). Run:\n  {install}") from None
@@ -77,8 +76,13 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
             # Other users can read the browser's command line, so it gets a one-time URL or a file instead of `url`.
             address = origin + application.path if os.access(SOCKETS, os.R_OK) else _redirecting_file(url, stack)
             threading.Thread(target=webbrowser.open, args=(address,), daemon=True).start()
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
-        server.run()
+        server.run()  # returns at an interrupt
+        if review.is_applying():
+            raise Failure(
+                Exit.INTERRUPTED,
+                "the console has stopped in the middle of a deletion or an undo. This lists what it has written:\n"
+                f"  {advice.command('history', '--limit', '0')}",
+            )
 
 
 def _listen(port: int) -> socket.socket:

@@ -13,6 +13,7 @@ from werkzeug.test import Client
 from kvorum._shared.values import view
 from kvorum.console import app, editor, throttle
 from kvorum.console.context import Console
+from tests.client.fake import FakeNode
 from tests.support.ctl import ctl
 from tests.timing import HANG_SECONDS
 
@@ -116,6 +117,16 @@ def test_a_missing_extra_is_explained(monkeypatch):
     code, _, err = ctl("ui")
     assert code == 4
     assert b"-m pip install flask waitress" in err
+
+
+@pytest.mark.parametrize(("is_running", "code"), [(False, 0), (True, 5)])
+def test_a_console_that_stops_in_the_middle_of_a_plan_fails(monkeypatch, is_running, code):
+    monkeypatch.setattr("waitress.server.create_server", Mock())
+    monkeypatch.setattr("kvorum.console.app.create", Mock())
+    monkeypatch.setattr("kvorum.console.review._reviews", {"id": Mock(is_running=is_running)})
+    monkeypatch.setattr("kvorum.ctl.ui.is_etcd", lambda hello: True)
+    with FakeNode() as node:
+        assert ctl(f"--endpoints={node.address}", "ui", "--no-browser")[0] == code
 
 
 def test_other_commands_do_not_load_the_console():

@@ -94,6 +94,19 @@ def test_leases_that_expire_during_the_hold_fail_it(migration: Migration, stall:
     assert f"{COUNT} leases were not renewed in time, and the target has deleted their keys: 1, 2" in text
 
 
+class Terminated(KeyboardInterrupt):
+    """As SIGTERM raises it."""
+
+
+@pytest.mark.parametrize(("interrupt", "succeeds"), [(KeyboardInterrupt, True), (Terminated, False)])
+def test_only_ctrl_c_ends_the_hold_with_success(migration, interrupt, succeeds):
+    def stop(pause):
+        raise interrupt
+
+    migration.during_hold = stop
+    assert (migration.run()[0] == 0) == succeeds
+
+
 def test_a_target_that_stops_responding_fails_the_hold(migration: Migration) -> None:
     def down(method: Method) -> None:
         if migration.pauses:

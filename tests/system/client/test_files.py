@@ -5,6 +5,7 @@ import os
 import pty
 import random
 import shlex
+import signal
 import subprocess
 from pathlib import Path
 
@@ -177,8 +178,8 @@ def test_an_edit_that_is_not_saved_is_kept(cluster, monkeypatch, trouble):
         ending = {"conflict": other, "editor fails": "false", "alarm": "true"}[trouble]
         monkeypatch.setenv("VISUAL", f'edit() {{ echo mine > "$1"; {ending}; }}; edit')
         if trouble == "alarm":
-            run = subprocess.run
-            monkeypatch.setattr(subprocess, "run", lambda *args, **kw: (client.create_alarm(), run(*args, **kw))[1])
+            start = subprocess.Popen
+            monkeypatch.setattr(subprocess, "Popen", lambda command: (client.create_alarm(), start(command))[1])
         printed = kvorumctl(endpoint, "edit", "kept/it's")
         client.disarm_alarm()
         assert printed.code == 1
@@ -261,6 +262,18 @@ def test_an_edit_can_be_stored_after_the_lease_has_ended(endpoint, client, monke
 def test_an_interrupted_edit_succeeds_only_if_it_is_saved(endpoint, client, monkeypatch, editor, code, value):
     monkeypatch.setenv("EDITOR", f"kill -INT $PPID; {editor}")
     assert (ctl(endpoint, "edit key").code, client.get("key")[0]) == (code, value)
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+def test_a_terminated_edit_spares_the_editor_and_names_its_file(endpoint, client, monkeypatch, state_home):
+    editor = 'edit() { kill -TERM $PPID; while kill -0 $PPID; do :; done 2>&-; echo late > "$1"; }; edit'
+    monkeypatch.setenv("EDITOR", editor)
+    command = [*kvorumctl_command(endpoint), "edit", "terminated"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        assert process.wait(60) == -signal.SIGTERM
+        message = process.stderr.read()  # until the editor has ended
+    (copy,) = state_home.glob("*/terminated")
+    assert (str(copy) in message, copy.read_text(), client.get("terminated")[0]) == (True, "late\n", None)
 
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
