@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -46,30 +43,3 @@ def test_the_node_and_kvorumctl_use_a_variable_or_ignore_it_silently(variable: s
 
 def test_no_variable_of_a_tool_hides_a_setting() -> None:
     assert not sources.TOOL_VARIABLES & SETTING_OF.keys()
-
-
-@pytest.mark.parametrize(("value", "restarts"), [("force", True), ("no", False)])
-def test_the_installer_obeys_its_restart_variable(tmp_path: Path, value: str, restarts: bool) -> None:
-    """The script runs with its paths moved, and with a stand-in for systemctl."""
-    files = {
-        "restart": re.sub(
-            r"/(etc|run|var/lib|opt)/kvorum", rf"{tmp_path}\g<0>", (ROOT / "ops/installer/restart").read_text()
-        ),
-        "etc/kvorum/kvorum.toml": f'data-dir = "{tmp_path}/var/lib/kvorum/data"',
-        "opt/kvorum/bin/kvorum": f'#!/bin/sh\ntouch checked; exec "{sys.executable}" -m cluster.cli.main "$@"',
-        "systemctl": f"""#!/bin/sh
-            case $1 in
-                cat) cat "{ROOT}/ops/systemd/kvorum.service" ;;
-                show) echo {os.getpid()} ;;
-                is-active) echo active ;;
-                restart) touch {tmp_path}/restarted ;;
-            esac""",
-    }
-    for name, text in files.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-        (tmp_path / name).chmod(0o700)
-    (tmp_path / "var/lib/kvorum").mkdir(parents=True)
-    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT), "KVORUM_RESTART": value}
-    subprocess.run(["sh", tmp_path / "restart"], env=os.environ | variables, check=True, timeout=60)
-    assert (tmp_path / "restarted").exists() == (tmp_path / "var/lib/kvorum/checked").exists() == restarts

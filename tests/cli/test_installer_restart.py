@@ -1,0 +1,61 @@
+"""The installer's script that restarts the member. It runs with its paths moved, and a stand-in for systemctl."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+EDIT = "Environment=KVORUM_LOG_LEVEL=debug"
+
+
+def upgrade(directory, settings, *, restart="force", edit="", file="kvorum.toml"):
+    """Run the script for a unit with the further line `edit`, whose node reads `file`. kvorum.toml has `settings`."""
+    script = (ROOT / "ops/installer/restart").read_text()
+    files = {
+        "restart": re.sub(r"/(etc|run|var/lib|opt)/kvorum", rf"{directory}\g<0>", script),
+        "etc/kvorum/kvorum.toml": settings,
+        "opt/kvorum/bin/kvorum": f'#!/bin/sh\ntouch checked; exec "{sys.executable}" -m cluster.cli.main "$@"',
+        "systemctl": f"""#!/bin/sh
+            case "$1 $2" in
+                cat*) cat "{ROOT}/ops/systemd/kvorum.service"; echo "{edit}" ;;
+                show*ExecStart) echo "ExecStart={{ argv[]=node --config-file {directory}/etc/kvorum/{file} ; }}" ;;
+                show*) echo {os.getpid()} ;;
+                is-active*) echo active ;;
+                restart*) touch {directory}/restarted ;;
+            esac""",
+    }
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+        (directory / name).chmod(0o700)
+    (directory / "var/lib/kvorum").mkdir(parents=True)
+    variables = {"PATH": f"{directory}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT), "KVORUM_RESTART": restart}
+    command = ["sh", directory / "restart"]
+    return subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False, timeout=60)
+
+
+@pytest.mark.parametrize(("value", "restarts"), [("force", True), ("no", False)])
+def test_the_installer_obeys_its_restart_variable(tmp_path, value, restarts):
+    done = upgrade(tmp_path, f'data-dir = "{tmp_path}/var/lib/kvorum/data"', restart=value)
+    assert done.returncode == 0, done.stderr
+    assert (tmp_path / "restarted").exists() == (tmp_path / "var/lib/kvorum/checked").exists() == restarts
+
+
+@pytest.mark.parametrize(("settings", "edit"), [('wal-dir = ""', ""), ('wal-dir = ""', EDIT), ("", EDIT)])
+def test_a_member_with_an_empty_setting_or_file_is_not_stopped(tmp_path, settings, edit):
+    """Release 0.8.0 has accepted both."""
+    done = upgrade(tmp_path, settings, edit=edit)
+    assert (done.returncode, (tmp_path / "restarted").exists()) == (1, False)
+    assert re.search("kvorum.toml.* is empty.*(remove it|add a comment)", done.stderr)
+
+
+@pytest.mark.parametrize(("settings", "file"), [('log-level = "loud"', "kvorum.toml"), ("", "own.toml")])
+def test_an_edited_unit_may_correct_or_replace_the_file(tmp_path, settings, file):
+    done = upgrade(tmp_path, settings, edit=EDIT, file=file)
+    assert (done.returncode, (tmp_path / "restarted").exists()) == (0, True)
