@@ -9,24 +9,22 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import fcntl
 import glob
 import os
 import pwd
 import secrets
 import sys
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from cluster.certificates import files, issuing, reading
 from cluster.certificates.issuing import Pair
 from cluster.certificates.reading import Certificate, CertificateError
-from cluster.cli import cert_secret, interruption
+from cluster.cli import cert_secret, directory_locks, interruption
 from cluster.config import secret_paths
 from cluster.runtime.exits import Exit
 from cluster.startup import service
 from kvorum._shared.bounded_read import read_at_most
-from kvorum._shared.filesystem import if_supported
 from kvorum._shared.printable import printable
 
 FILE_BYTES_MAX = 16 << 20
@@ -38,7 +36,7 @@ def main(given: argparse.Namespace) -> int:
     actions = {"create-ca": _create_ca, "issue": _issue, "renew": _renew, "show": _show}
     actions |= {"secret": cert_secret.create, "renew-secret": cert_secret.renew}
     try:
-        with _locked(_changed_files(given)):
+        with directory_locks.held(_changed_files(given)):
             (actions | {"trust": _trust, "distrust": _distrust})[given.act](given)
     except BrokenPipeError:
         raise
@@ -46,29 +44,17 @@ def main(given: argparse.Namespace) -> int:
         print(f"kvorum: {error}", file=sys.stderr)
         return Exit.USAGE
     except OSError as error:
-        print(f"kvorum: {error.filename}: {error.strerror}", file=sys.stderr)
+        where = f"{error.filename}: " if error.filename else ""
+        print(f"kvorum: {where}{error.strerror}", file=sys.stderr)
         return Exit.USAGE
     return 0
 
 
 def _changed_files(given: argparse.Namespace) -> list[str]:
-    """The existing certificate files that the subcommand may replace."""
+    """The certificate files that the subcommand may replace."""
     if given.act == "renew":
         return [_certificate_path(file) for file in given.file]
     return [_certificate_path(given.bundle)] if given.act in ("trust", "distrust") else []
-
-
-@contextlib.contextmanager
-def _locked(paths: Iterable[str]) -> Iterator[None]:
-    """Hold a lock on the directory of each existing file. All runs take their locks in the same order."""
-    directories = {os.path.dirname(os.path.realpath(path)) for path in paths if os.path.exists(path)}
-    with contextlib.ExitStack() as stack:
-        for directory in sorted(directories):
-            descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-            stack.callback(os.close, descriptor)
-            with if_supported():
-                fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
 
 
 def _create_ca(given: argparse.Namespace) -> None:

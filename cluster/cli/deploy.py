@@ -6,6 +6,7 @@ import dataclasses
 import json
 import sys
 
+from cluster.cli import directory_locks
 from cluster.deploy import codec, rounds
 from cluster.runtime.exits import Exit
 
@@ -17,5 +18,8 @@ def main() -> int:
     except ValueError as error:
         print(f"kvorum: expected a request of the playbook ({error}); `make deploy` runs that", file=sys.stderr)
         return Exit.USAGE
-    json.dump(dataclasses.asdict(rounds.respond(request)), sys.stdout)
+    # Two runs would overwrite each other's new secrets. `make deploy` holds a lock on the inventory itself.
+    with directory_locks.held([request.given.source]):
+        response = rounds.respond(request)
+    json.dump(dataclasses.asdict(response), sys.stdout)
     return 0

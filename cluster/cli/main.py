@@ -22,6 +22,7 @@ and file (cluster/config/node.py). The exit codes are those in cluster/runtime/e
 from __future__ import annotations
 
 import argparse
+import errno
 import os
 import signal
 import sys
@@ -68,9 +69,20 @@ def main(argv: Sequence[str] | None = None, gather: Gather = gather, *, as_etcd:
     except interruption.Interrupted as interrupted:
         return interruption.die_of(interrupted.number)
     except BrokenPipeError:  # the reader, for example `head`, has closed the pipe
-        with open(os.devnull, "wb") as nowhere:
-            os.dup2(nowhere.fileno(), sys.stdout.fileno())  # Python flushes the output again when it exits
+        _discard_output()
         return 128 + signal.SIGPIPE
+    except OSError as error:
+        if error.errno != errno.ENOSPC or error.filename:
+            raise
+        _discard_output()
+        print(f"kvorum: {error.strerror}", file=sys.stderr)
+        return 1
+
+
+def _discard_output() -> None:
+    """Discard what standard output has refused. Python would try to flush it again when it exits."""
+    with open(os.devnull, "wb") as nowhere:
+        os.dup2(nowhere.fileno(), sys.stdout.fileno())
 
 
 def _run(arguments: dict[str, Any]) -> int:

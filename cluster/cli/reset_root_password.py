@@ -83,7 +83,7 @@ def _default_data_dir(config_file: str) -> str:
     It comes from the environment, the configuration file or the systemd unit. If there is none of these, exactly one
     node must be running on this machine, and its directory is used.
     """
-    sources.check_variables(os.environ)
+    sources.check_variables({name: text for name, text in os.environ.items() if name.startswith("KVORUM_")})
     if variable := os.environ.get("KVORUM_DATA_DIR"):
         return variable
     config_file = config_file or os.environ.get("KVORUM_CONFIG_FILE", "")

@@ -1,7 +1,7 @@
-"""Runs `kvorum`, and holds it in the middle of its work: `python kvorum_held.py POINT ARGUMENT...`.
+"""Runs `kvorum`, and holds it in the middle of its work: `python kvorum_held.py POINT INPUT ARGUMENT...`.
 
 The points are its syncs and the starts of its progress bars, counted from 1. At POINT it prints HELD to standard error,
-and waits for the end of standard input.
+and waits for the end of standard input. The command reads the file INPUT instead.
 """
 
 import itertools
@@ -35,7 +35,8 @@ def main():
 
     os.fsync = held_fsync
     progress.bar = held_bar
-    return cli.main(sys.argv[2:])
+    with open(sys.argv[2]) as sys.stdin:
+        return cli.main(sys.argv[3:])
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ import shutil
 import sys
 from collections.abc import Callable
 from contextlib import chdir, redirect_stdout
+from dataclasses import asdict
 from io import StringIO
 from pathlib import Path
 from typing import NamedTuple
@@ -17,9 +18,11 @@ from cluster.certificates import reading
 from cluster.cli.main import _parser, main
 from cluster.config import curve, etcd_settings
 from cluster.config.settings import SETTINGS
+from cluster.deploy.inventory import Given
 from kvorum.backup import snapshot_file
 from storage.snapshot import export
 from tests.backup.archived import Archived
+from tests.deploy.world import PACKAGE, blank
 from tests.slips.bystander import SECRET, Bystander
 
 KEY = f"{SECRET}:{SECRET}+%$#="
@@ -117,7 +120,7 @@ RECIPES = {
     "cert renew-secret": Recipe(is_done=_prints("tls.crt"), stdin="secret.json"),
     "can-stop": Recipe(options="--config-file=node.toml", is_done=_prints("can stop")),
     "reset-root-password": Recipe(options="--data-dir=member"),
-    "deploy": Recipe(),
+    "deploy": Recipe(is_done=_prints('"Install"'), stdin="request.json"),
     "version": Recipe(is_done=_prints("kvorum")),
 }
 """A recipe for each command, and in parentheses for its variants that run other code."""
@@ -170,6 +173,15 @@ def build(directory):
         Path("certs/curve").mkdir()
         _run("keygen certs/curve/cluster")
         Path("secret.json").write_text(_run("cert secret peers --host=a"))
+        Path("request.json").write_text(json.dumps(_first_deployment()))
+
+
+def _first_deployment():
+    """The playbook's request to plan a cluster on blank hosts, for which the secrets have to be created."""
+    hosts = ("h1", "h2", "h3")
+    given = Given("out/hosts.ini", {"all": hosts}, hosts, {host: {} for host in hosts}, PACKAGE.path)
+    facts = {host: asdict(blank(number)) for number, host in enumerate(hosts, 1)}
+    return {"given": asdict(given), "package": asdict(PACKAGE), "facts": facts}
 
 
 def _run(line):

@@ -190,3 +190,21 @@ def test_a_closed_output_is_no_success_unless_the_result_is_a_file(world, comman
     assert code is not None
     assert code != 0 or (recipe.writes and recipe.is_done(""))
     world.assert_harmless(capsys.readouterr().err)
+
+
+@pytest.mark.parametrize(("command", "buffering"), [*((name, -1) for name in RUNNABLE), ("cert secret", 1)])
+def test_a_full_output_is_a_failure_with_its_reason(world, command, buffering, capsys, monkeypatch):
+    recipe = RECIPES[command]
+    with (
+        open("/dev/full", "w", buffering) as full,
+        open(recipe.stdin) as stdin,
+        monkeypatch.context() as patch,
+    ):
+        patch.setattr(sys, "stdin", stdin)
+        patch.setattr(sys, "stdout", full)
+        code = cli.main(recipe.words(command))
+    errors = capsys.readouterr().err
+    assert code != 0
+    assert "No space left on device" in errors
+    assert "None" not in errors
+    world.assert_harmless(errors)

@@ -7,17 +7,20 @@ import re
 import signal
 import sys
 import urllib.request
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, STDOUT
 
 import pytest
 
+import kvorum
 from cluster.certificates import reading
 from cluster.cli import local
 from cluster.cli.main import main
+from cluster.deploy import secrets_directory
 from tests.conftest import environment
 from tests.slips import kvorum_held
+from tests.slips.bystander import SECRET
 from tests.slips.kvorum_fixtures import built_fixture, world_fixture  # noqa: F401
 from tests.slips.kvorum_world import KEY, PROGRAM, RECIPES, SECRET_SETTINGS, World, secured
 from tests.support.children import Child
@@ -40,9 +43,9 @@ def start(words, program=PROGRAM, **streams):
 
 
 @contextmanager
-def held(words, point):
+def held(words, point, stdin=os.devnull):
     """Yield the command's process when it is held at `point`, or None if it has fewer points."""
-    with start(words, (sys.executable, "-m", kvorum_held.__name__, str(point)), stdin=PIPE) as process:
+    with start(words, (sys.executable, "-m", kvorum_held.__name__, str(point), stdin), stdin=PIPE) as process:
         yield process if kvorum_held.HELD in process.stderr else None
 
 
@@ -52,7 +55,7 @@ def at_each_point(built, command, monkeypatch):
     for point in range(1, POINTS_MAX + 1):
         world = World(built, parent / f"point{point}")
         monkeypatch.chdir(world.directory)
-        with held(RECIPES[command].words(command), point) as process:
+        with held(RECIPES[command].words(command), point, RECIPES[command].stdin) as process:
             if process is None:
                 assert point > 1, "the command was never held"
                 return
@@ -110,6 +113,87 @@ def test_two_changes_of_a_file_of_cas_at_once_both_count(world):
         reading.certificates(Path(f"certs/{name}.pem").read_bytes()) for name in ("trusted", "ca", "new-ca")
     )
     assert (first.returncode, second.returncode, trusted) == (0, 0, ca + new)
+
+
+def secrets():
+    return secrets_directory.load("out/.hosts.secrets")
+
+
+@pytest.mark.soak
+@each_signal
+def test_the_next_plan_of_a_deployment_completes_an_interrupted_one(built, world, number, monkeypatch, capsys):
+    for copy, process in at_each_point(built, "deploy", monkeypatch):
+        process.send_signal(number)
+        output, errors = process.communicate(timeout=HANG_SECONDS)
+        assert (process.returncode, output) == (-number, "")
+        copy.assert_harmless(errors)
+        with open("request.json") as request:
+            monkeypatch.setattr(sys, "stdin", request)
+            assert main(["deploy"]) == 0
+        assert RECIPES["deploy"].is_done(capsys.readouterr().out)
+
+
+def test_two_plans_of_a_deployment_at_once_hand_out_the_same_secrets(world):
+    with (
+        held(["deploy"], 2, "request.json") as first,
+        open("request.json") as request,
+        start(["deploy"], stdin=request) as second,
+    ):
+        eventually(lambda: ends_or_waits_for_a_lock(second))
+        handed_out = secrets() if second.poll() == 0 else {}
+        outputs = [process.communicate(timeout=HANG_SECONDS)[0] for process in (first, second)]
+    assert all(map(RECIPES["deploy"].is_done, outputs))
+    assert handed_out.items() <= secrets().items()
+
+
+@contextmanager
+def secured_member(ports):
+    """Run a node whose root has the password in the file old. The file new has another."""
+    for name in ("old", "new"):
+        Path(name).write_text(f"{name}-{SECRET}")
+    with start([*server_words("node", ports), "--root-password-file=old", "--bcrypt-cost=4"], stderr=DEVNULL) as node:
+        eventually(lambda: is_healthy(ports))
+        yield
+        node.terminate()
+
+
+def reset(file, **streams):
+    return start(["reset-root-password", "--data-dir=out/node1", f"--password-file={file}"], **streams)
+
+
+def valid_passwords(ports):
+    """The names of those files of `secured_member` with whose password root can log in."""
+    valid = []
+    for name in ("old", "new"):
+        endpoints = [f"127.0.0.1:{ports.base + local.STEP_NATIVE}"]
+        client = kvorum.client(endpoints, user="root", password=Path(name).read_text(), timeout=HANG_SECONDS)
+        with client, suppress(kvorum.errors.AuthFailed):
+            client.get("a")
+            valid.append(name)
+    return valid
+
+
+@pytest.mark.soak
+def test_slips_with_a_reset_of_the_root_password(world, ports, closed_pipe):
+    with secured_member(ports):
+        os.mkfifo("pipe")
+        for number in SIGNALS:
+            with reset("pipe") as process:
+                with open("pipe", "w") as pipe:
+                    print("the first half", end="", file=pipe, flush=True)
+                    process.send_signal(number)
+                world.assert_harmless("".join(process.communicate(timeout=HANG_SECONDS)))
+            assert (process.returncode, valid_passwords(ports)) == (-number, ["old"])
+
+        with reset("new", stdout=closed_pipe) as process:
+            world.assert_harmless(process.communicate(timeout=HANG_SECONDS)[1])
+        assert (process.returncode, valid_passwords(ports)) == (128 + signal.SIGPIPE, ["new"])
+
+        with reset("old") as first, reset("new") as second:
+            for process in (first, second):
+                world.assert_harmless("".join(process.communicate(timeout=HANG_SECONDS)))
+        (valid,) = valid_passwords(ports)
+        assert {"old": first, "new": second}[valid].returncode == 0
 
 
 @pytest.mark.soak(except_for=["SIGTERM"])

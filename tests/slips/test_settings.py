@@ -157,6 +157,13 @@ def test_no_command_takes_an_empty_variable_for_a_default(world, command, name, 
     assert not world.created()
 
 
+def test_a_reset_of_the_password_ignores_the_empty_variable_that_the_image_accepts(monkeypatch, capsys):
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD_FILE", "")
+    monkeypatch.setenv("KVORUM_DATA_DIR", "member")
+    assert main(["reset-root-password"]) == 1
+    assert "is not running" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("name", [*bitnami._OWN, *(f"{name}_FILE" for name in bitnami._OWN)])
 def test_an_empty_variable_of_bitnami_does_not_stop_a_node_with_a_password(name):
     Path("password").write_text(SECRET)
