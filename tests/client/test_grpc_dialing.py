@@ -84,7 +84,7 @@ def etcd(files, monkeypatch):
     [
         ("https://127.0.0.1:{port}", "--user=a:b", False),
         ("127.0.0.1:{port}", "--auth-jwt-token=t", False),
-        ("https://127.0.0.1:{port}", "--user=", True),
+        ("https://127.0.0.1:{port}", "--write-out=simple", True),
         ("https://127.0.0.1:{port},{plain}", "--user=a:b", True),
     ],
 )
