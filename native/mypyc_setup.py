@@ -17,10 +17,9 @@ import os
 import shlex
 import sys
 from pathlib import Path
-from typing import cast
 
 from mypyc.build import mypycify
-from setuptools import Extension, setup
+from setuptools import setup
 
 MYPY_OPTIONS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
 PYTHON_FLAGS = ("-fwrapv", "-DNDEBUG")
@@ -65,7 +64,7 @@ def main() -> None:
         # $CFLAGS comes last, so that CFLAGS=-O0 gives a quick build, and -O2 that of packages and benchmarks.
         extension.extra_compile_args = [*flags, *shlex.split(os.environ.get("CFLAGS", ""))]
     extensions.sort(key=lambda each: -sum(map(os.path.getsize, each.sources)))  # so that all cores end together
-    setup(name="compiled", packages=[], ext_modules=cast(list[Extension], extensions), script_args=arguments)
+    setup(name="compiled", packages=[], ext_modules=extensions, script_args=arguments)
 
 
 if __name__ == "__main__":
