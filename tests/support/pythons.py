@@ -14,7 +14,7 @@ from tests.support.installs import kept
 
 def interpreter(version: str) -> Path:
     """Skips the test if neither that version nor micromamba is installed."""
-    return _installed(version) or _from_conda_forge(version)
+    return _installed(version) or portable(version) / "bin/python"
 
 
 def _installed(version: str) -> Path | None:
@@ -33,7 +33,8 @@ def _installed(version: str) -> Path | None:
     return None
 
 
-def _from_conda_forge(version: str) -> Path:
+def portable(version: str) -> Path:
+    """The prefix of conda-forge's build, which also runs when it is copied to another machine."""
     if not conda.available():
         skips.lacking(f"Python {version} or micromamba")
     packages = [f"python={version}", f"python_abi=*=*_cp{version.replace('.', '')}"]
@@ -42,4 +43,4 @@ def _from_conda_forge(version: str) -> Path:
         shutil.rmtree(home / "prefix", ignore_errors=True)
         conda.create(home / "prefix", *packages)
 
-    return kept(f"python{version}", repr(packages), install) / "prefix/bin/python"
+    return kept(f"python{version}", repr(packages), install) / "prefix"

@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 
 import kvorum
+from native.prerequisites import PYTHON
 from tests.releases.trees import BEFORE_ARCHIVE, NEWEST, VERSIONS
-from tests.support import manual
+from tests.support import manual, pythons
 from tests.support.manual import commands, steps
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.deploying import writing
@@ -162,7 +163,8 @@ def test_the_archive_replaces_what_ops_install_of_0_3_0_made(package: Path) -> N
 
 def test_the_wheels_serve_without_a_compiler() -> None:
     with booted(1) as (machine,):
-        machine.run("mkdir /var/tmp/wheels; python3 -m venv --without-pip /var/tmp/venv")
+        machine.copy(pythons.portable(PYTHON), "/opt/python")  # Debian's is too old
+        machine.run("mkdir /var/tmp/wheels; /opt/python/bin/python -m venv --without-pip /var/tmp/venv")
         for wheel in built("wheel").parent.glob("*.whl"):
             machine.copy(wheel, "/var/tmp/wheels")
         pip = "cd /var/tmp/wheels; /var/tmp/venv/bin/python $(echo pip-*.whl)/pip install --no-index --find-links ."
