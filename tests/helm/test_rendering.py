@@ -108,6 +108,14 @@ def test_values_reach_the_settings(helm: Helm, tmp_path: Path) -> None:
     assert not (tmp_path / "etc/kvorum/peer-tls/ca.key").exists()
 
 
+def test_the_empty_defaults_of_earlier_charts_are_like_omitted_values(helm: Helm) -> None:
+    """`helm upgrade --reuse-values` keeps them, and so does a copy of their values.yaml."""
+    earlier = yaml.safe_load(subprocess.check_output(["git", "show", "99a9b623:./values.yaml"], cwd=CHART))
+    assert helm.render(earlier) == helm.render()
+    with pytest.raises(Refused, match="audit-log"):
+        helm.render(earlier | {"settings": {"audit-log": ""}})
+
+
 def test_every_pod_gets_the_annotations(helm: Helm) -> None:
     """A service mesh's sidecar would keep a hook's Job from completing."""
     owners = [one for one in helm.render(EVERYTHING) if "template" in one.get("spec", {})]
@@ -129,7 +137,7 @@ def test_each_hook_checks_the_values_that_apply_to_its_event(helm: Helm) -> None
     assert options("post-install") == options("post-upgrade") == options("post-rollback") | restore
 
 
-@pytest.mark.parametrize(("tag", "is_probed"), [("", True), ("0.10.0", True), ("0.5.0@sha256:ab", False)])
+@pytest.mark.parametrize(("tag", "is_probed"), [("0.9.0", True), ("0.10.0", True), ("0.5.0@sha256:ab", False)])
 def test_the_agent_is_probed_if_its_image_can_respond(helm: Helm, tag: str, is_probed: bool) -> None:
     (agent,) = pod_of(helm.render(EVERYTHING | {"image": {"tag": tag}}), "Deployment")["spec"]["containers"]
     assert ("readinessProbe" in agent) == is_probed
@@ -254,6 +262,7 @@ def test_targets_have_the_labels_that_the_alerts_and_dashboards_expect(helm: Hel
         ({"user": 0}, "user"),
         ({"spread": "hard"}, "required"),
         ({"clientTLS": {"enabled": True}}, "enabled"),
+        ({"rootPassword": {"secret": None}}, "secret"),
         ({"podLabels": {"ssd": True}}, "podLabels"),
         ({"settings": {"--log-level": "debug"}}, "--log-level"),
         ({"settings": {"cors": ["a"]}}, "cors"),

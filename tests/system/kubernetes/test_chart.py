@@ -227,7 +227,7 @@ def test_a_restore_takes_effect_or_helm_fails(release: Release) -> None:
     release.run(f"{UPGRADE} --set settings.log-level=warn")
     told = release.refusal(f"{UPGRADE} --set restore.point=1")
     release.run(f"{UPGRADE} {re.findall('--set restore.from=[a-zA-Z.,=]+', told)[0]}")
-    assert "restores nothing" in release.refusal(f"{UPGRADE} {restore}")
+    assert "restores nothing" in release.refusal(f"helm upgrade kvorum ops/helm/kvorum --wait {values} {restore}")
     release.run("helm rollback kvorum 1 --wait")
     assert greeting(release) == b"kept"
 

@@ -67,7 +67,8 @@ initial-backup-key-file: /etc/kvorum/restore/backup.key
 {{- end -}}
 {{- end -}}
 {{- range $name, $value := merge $own (.Values.settings | default dict) }}
-{{- if not (kindIs "invalid" $value) }}
+{{- $isCleared := and (eq $name "compatible-with") (eq (toString $value) "") -}}
+{{- if not (or (kindIs "invalid" $value) $isCleared) }}
 {{ $name }}: {{ include "kvorum.text" $value | quote }}
 {{- end }}
 {{- end }}

@@ -40,7 +40,7 @@ spec:
           {{- end }}
           ports:
             - {name: metrics, containerPort: 2390}
-          {{- if not (regexMatch "^v?0\\.[0-5]\\." .Values.image.tag) }}{{/* those have no /readyz */}}
+          {{- if not (regexMatch "^v?0\\.[0-5]\\." (.Values.image.tag | default "")) }}{{/* those have no /readyz */}}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2

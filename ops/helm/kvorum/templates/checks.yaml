@@ -43,7 +43,7 @@
 {{- if not (has .forceNewCluster $pods) -}}
 {{- fail (printf "forceNewCluster must be one of the pods %s-0 to %s-%d" $name $name (sub .replicas 1)) -}}
 {{- end -}}
-{{- if and .forceNewCluster (regexMatch "^v?0\\.[0-8]\\." .image.tag) -}}
+{{- if and .forceNewCluster (regexMatch "^v?0\\.[0-8]\\." (.image.tag | default "")) -}}
 {{- fail "forceNewCluster has no effect on an image before 0.9.0, so use the chart of that release" -}}
 {{- end -}}
 {{- end -}}

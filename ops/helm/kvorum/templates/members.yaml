@@ -10,7 +10,7 @@ metadata:
   annotations:
     helm.sh/resource-policy: keep  # like the volumes; volume-checks.yaml reads it
 data:
-  storage: {{ toJson .Values.storage | quote }}
+  storage: {{ include "kvorum.storage" . | quote }}
   {{- range until (int .Values.replicas) }}
   {{- $pod := printf "%s-%d" (include "kvorum.name" $) . }}
   {{- $url := include "kvorum.peerURL" (list $ $pod) }}

@@ -10,11 +10,16 @@ ordinary installation needs no permission for them. `helm template` finds nothin
 {{- mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .)) | int64 -}}
 {{- end -}}
 
+{{- /* The values of `storage`, as the ConfigMap records them. */ -}}
+{{- define "kvorum.storage" -}}
+{{- dict "class" (.Values.storage.class | default "") "size" .Values.storage.size | toJson -}}
+{{- end -}}
+
 {{- $name := include "kvorum.name" . -}}
 {{- $namespace := .Release.Namespace -}}
 {{- $kubectl := printf "kubectl -n %s" $namespace -}}
 {{- $size := include "kvorum.bytes" .Values.storage.size | int64 -}}
-{{- $class := .Values.storage.class -}}
+{{- $class := .Values.storage.class | default "" -}}
 {{- $set := lookup "apps/v1" "StatefulSet" $namespace $name -}}
 {{- $before := (lookup "v1" "ConfigMap" $namespace (printf "%s-members" $name)).data | default dict -}}
 {{- $members := get $before "initial-cluster" | splitList "," | compact -}}
@@ -24,7 +29,7 @@ ordinary installation needs no permission for them. `helm template` finds nothin
 {{- $shrinks := gt (len $members) (int .Values.replicas) -}}
 
 {{- $claims := list -}}
-{{- if and (not $set) (or $moves $shrinks (ne (get $before "storage") (toJson .Values.storage))) -}}
+{{- if and (not $set) (or $moves $shrinks (ne (get $before "storage") (include "kvorum.storage" .))) -}}
 {{- range $ordinal, $_ := $members -}}
 {{- with lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-%d" $name $ordinal) -}}
 {{- if not .metadata.deletionTimestamp -}}
