@@ -7,6 +7,7 @@
 # $PACKAGE names a tarball or a Debian package, as FILE or FILE@sha256:CHECKSUM, or is `previous`. Without it, the
 # tarball of this clone is built.
 # $REMOVE, $RESTORE and the other options of docs/install/deploy.md become the variables kvorum_remove and so on.
+# None may be empty.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 fail() { echo "kvorum: $*" >&2; exit 1; }
@@ -59,19 +60,20 @@ def check_command_line(typed, goals):
         if environment.get("MAKELEVEL") == "1" or name.upper() in known or (close and recovers):
             sys.exit(f"kvorum: make deploy has no option {name}" + (f"; did you mean {close[0]}?" if close else ""))
     for name in (*names, *dry_runs):
-        is_inherited = environment.get(name) and name not in typed and name != "PACKAGE"
+        is_inherited = name in environment and name not in typed and name != "PACKAGE"
         if is_inherited and recovers:
             sys.exit(f"kvorum: {name} is set in the environment. Unset it, or write it after `make deploy`")
         if is_inherited and name in of_recoveries:  # it is meant for another program
             del environment[name]
-        if name in typed and not environment.get(name) and name in ("PREPARE", *dry_runs) and recovers:
-            sys.exit(f"kvorum: {name} is empty: write {name}=yes or {name}=no")
     if wrong := goals[goals.index("deploy") + 1 :] or [goal for goal in goals if goal in ("check", "help")]:
         sys.exit(f"kvorum: make deploy does not take `{wrong[0]}`. Quote a value with spaces; a dry run is ARGS=--check")
 
 
 if "deploy" in environment.get("DEPLOY_GOALS", "").split():
     check_command_line(environment["DEPLOY_TYPED"].split(), environment["DEPLOY_GOALS"].split())
+for name in (*names, *dry_runs, "ARGS"):
+    if name in environment and not environment[name].strip():
+        sys.exit(f"kvorum: {name} is empty: give it a value, or leave it out")
 given = {f"kvorum_{name.lower()}": environment[name] for name in names if environment.get(name)}
 if given.get("kvorum_package", "previous") != "previous":
     given["kvorum_package"] = os.path.abspath(os.path.expanduser(given["kvorum_package"]))
@@ -110,8 +112,14 @@ export ANSIBLE_DISPLAY_OK_HOSTS ANSIBLE_DISPLAY_SKIPPED_HOSTS
 # Otherwise an inventory with an error would look like one without hosts, or with fewer.
 export ANSIBLE_INVENTORY_UNPARSED_FAILED=true ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true
 
-# A script that captures the output would wait at a question that nobody sees.
-if [ -t 0 ] && [ ! -t 1 ]; then exec < /dev/null; fi
+# If the output is redirected, a question goes to the terminal, or else the run would wait at one that nobody sees.
+unset DEPLOY_TERMINAL_FD
+if [ -t 0 ] && ! (true > /dev/tty) 2> /dev/null; then
+    exec < /dev/null # it is another session's terminal
+elif [ -t 0 ] && [ ! -t 1 ]; then
+    exec 9> /dev/tty
+    export DEPLOY_TERMINAL_FD=9
+fi
 
 # ssh's connections outlive the run, so they must not inherit the lock.
 status=0

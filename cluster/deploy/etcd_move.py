@@ -99,7 +99,7 @@ def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyri
             raise Refusal(f"UNDO is refused: only {intact} of etcd's {count} members have the data that the move left")
     if data_hosts:
         _check_hosts_of_undo(facts)
-    if data_hosts and not (run.consent or run.is_rehearsal):
+    if data_hosts and not (run.is_confirmed or run.is_rehearsal):
         reached = max(
             (str(observed.view.revision) for observed in facts.values() if observed.view), key=int, default="unknown"
         )

@@ -27,7 +27,7 @@ from typing import Any
 from cluster.certificates import reading
 from cluster.config import etcd_settings
 from cluster.config.settings import BY_NAME, ConfigError
-from cluster.deploy import settings
+from cluster.deploy import empty_variables, settings
 from cluster.deploy.codec import as_bytes
 from cluster.deploy.facts import HOME
 from cluster.deploy.keyring import request_of
@@ -61,7 +61,7 @@ OF_RUN = (
     *("kvorum_from_etcd", "kvorum_from_unit", "kvorum_undo", "kvorum_prepare", "kvorum_confirm"),
 )
 """The Ansible variables that `make deploy` sets from its options, such as kvorum_package from PACKAGE. They apply to a
-single run."""
+single run, so an inventory must not have them, except for the package."""
 OF_CLUSTER = ("kvorum_secrets", "kvorum_users", "kvorum_wait_seconds", "kvorum_certificate_days", *OF_RUN)
 OF_HOST = (
     *("kvorum_name", "kvorum_address", "kvorum_certificate_names", "kvorum_settings", "kvorum_host_settings"),
@@ -228,6 +228,7 @@ class Given:
       package: the default of kvorum_package.
       began: the time at which the operator gave the command.
       arguments: Ansible's parsed command line.
+      stored: the variables that come from the inventory's files, and not from the command line.
     """
 
     source: str
@@ -237,6 +238,7 @@ class Given:
     package: str = ""
     began: float = 0.0
     arguments: dict[str, Any] = field(default_factory=dict, repr=False)
+    stored: tuple[str, ...] = ()
 
 
 def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], Package]) -> Inventory:
@@ -247,6 +249,7 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
     """
     members, monitoring = _roles(given)
     variables = {alias: _Variables(alias, given.variables[alias], given.source) for alias in (*members, *monitoring)}
+    _check_stored(given)
     cluster = _Variables("the inventory", _common(variables.values()), given.source)
     hosts = tuple(_host(variables[alias], read) for alias in members)
     for ca, names in _CERTIFICATES.items():
@@ -285,6 +288,17 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
         prepare=cluster.truth("kvorum_prepare", False),
         confirm=cluster.text("kvorum_confirm"),
     )
+
+
+def _check_stored(given: Given) -> None:
+    """Raise Refusal if the inventory has an option of a single run. Every later run would act on it again."""
+    for name in OF_RUN:
+        if name in given.stored and name != "kvorum_package":
+            option = name.removeprefix("kvorum_").upper()
+            raise Refusal(
+                f"{name} applies to one run, so remove it from the inventory. Write {option}=VALUE after "
+                "`make deploy`, or pass the variable with --extra-vars"
+            )
 
 
 def _check_recovery(cluster: _Variables) -> None:
@@ -407,7 +421,7 @@ def _settings(variables: _Variables, variable: str) -> dict[str, Value]:
     setting that is unknown, is managed by the playbook, or has an unusable value."""
     found: dict[str, Value] = {}
     for key, value in variables.mapping(variable).items():
-        name = str(key).strip().lower().replace("_", "-")
+        name = settings.normal_name(str(key))
         where = f"{variables.alias}: {key} in {variable}"
         if not etcd_settings.is_known(name):
             raise Refusal(f"{where}: no such setting{etcd_settings.suggestion(name)}")
@@ -487,7 +501,8 @@ def _prefix(user: str, given: object) -> str:
 
 
 class _Variables:
-    """Typed access to the inventory variables of a host. An unknown name or a wrong type raises Refusal.
+    """Typed access to the inventory variables of a host. An unknown name, an empty value or a wrong type raises
+    Refusal.
 
     Any value may be given as a string, as it is in an INI file and on the command line.
     """
@@ -502,6 +517,7 @@ class _Variables:
             if etcd_settings.is_known(name.removeprefix("kvorum_").replace("_", "-")) and name != "kvorum_name":
                 advice = "; a member's settings go into kvorum_settings"
             raise Refusal(f"{alias}: there is no variable {name}{advice}")
+        empty_variables.check(alias, values)
 
     def _wrong(self, name: str, expected: str) -> Refusal:
         return Refusal(f"{self.alias}: {name} must be {expected}")
@@ -519,6 +535,8 @@ class _Variables:
     def words(self, name: str) -> tuple[str, ...]:
         value = self.values.get(name)
         text = " ".join(map(str, value)) if isinstance(value, list) else self.text(name)
+        if text:
+            empty_variables.check(self.alias, {name: text.split(",")})
         return tuple(text.replace(",", " ").split())
 
     def truth(self, name: str, default: bool) -> bool:
@@ -541,4 +559,6 @@ class _Variables:
             raise self._wrong(name, "a mapping; in an INI file, write it as JSON") from None
         if value is not None and not isinstance(value, dict):
             raise self._wrong(name, "a mapping")
+        if value:
+            empty_variables.check(self.alias, {name: value})  # it may have been JSON
         return value or {}

@@ -169,9 +169,12 @@ class Recovery:
 
 class Keyring:
     def __init__(self, directory: str, files: Mapping[str, str]) -> None:
-        """Decode the directory's records. Raises Refusal if one is damaged."""
+        """Decode the directory's records. Raises Refusal if one is damaged, or if a password is empty."""
         self.directory = directory
         self.files = files
+        for name in files:
+            if name.endswith("/password") and not self.password(name.split("/")[1]):
+                raise Refusal(f"{self.path(name)} is empty: write the password into it, or delete it")
         self.record = self._decoded(Record, RECORD)
         self.recovery = self._decoded(Recovery, RECOVERY)
         asked_for = self._decoded(Recovery, PREPARATION)

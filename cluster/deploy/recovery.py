@@ -28,7 +28,7 @@ from cluster.deploy.inventory import Inventory
 from cluster.deploy.keyring import PREPARATION, Keyring, Recovery
 from cluster.deploy.origins import random_text
 from cluster.deploy.phases import Phase
-from cluster.deploy.run import CONFIRMED, SKIPPED
+from cluster.deploy.run import SKIPPED
 from cluster.deploy.site import Site
 from cluster.deploy.steps import Keep, Step
 
@@ -114,7 +114,7 @@ def finish(site: Site) -> Iterator[Keep]:
         # A survivor raises its own revision, which may not have been known, and does so again after an interruption.
         revision = recorded.revision if recorded.source else max(recorded.revision, site.revision)
         yield Keep("", says, site.keyring.with_recovery(replace(recorded, done=True, revision=revision)))
-    elif recorded.guarded_archives and site.run.consent == CONFIRMED and not site.inventory.recovery:
+    elif recorded.guarded_archives and site.run.is_confirmed and not site.inventory.recovery:
         says = f"let the backups continue in {', '.join(recorded.guarded_archives)}"
         yield Keep("", says, site.keyring.with_recovery(replace(recorded, guarded_archives=())))
 
@@ -133,23 +133,15 @@ def is_foreign(site: Site) -> bool:
 
 
 def _archives_to_guard(site: Site) -> tuple[str, ...]:
-    """The archives to which no backup agent may write after the switch, unless the operator confirms that.
+    """The archives to which no backup agent may write after the switch either.
 
-    This matters when the restored data is another cluster's. The cluster keeps its ID, so its agents would store the
-    foreign data as the newest state in its own archives.
+    Releases before 0.9.0 restored another cluster's data without a confirmation, and then recorded the archives in
+    which that data must not become the newest state. A confirmed restore lifts that guard. So does an unconfirmed one
+    of an archive, which is then this cluster's. A snapshot may have the foreign data, and a survivor keeps it.
     """
-    inventory = site.inventory
-    guarded = site.keyring.recovery.guarded_archives
-    if inventory.survivor:  # its data stays what it was
-        return guarded
-    if site.run.consent == CONFIRMED:
-        return ()
-    # A source that is known to be this cluster's lifts an earlier guard. A snapshot does not record its cluster, and
-    # may have been taken of the foreign data, so it keeps the guard.
-    if not is_foreign(site):
-        return () if site.run.source and site.run.source.cluster else guarded
-    archives = {*guarded, *(host.archive for host in inventory.hosts)}
-    return tuple(sorted(archives - {"", str(inventory.restore)}))
+    source = site.run.source
+    is_lifted = site.run.is_confirmed or bool(source and source.cluster)
+    return () if is_lifted and not site.inventory.survivor else site.keyring.recovery.guarded_archives
 
 
 def without_guarded_agents(inventory: Inventory, keyring: Keyring) -> Inventory:

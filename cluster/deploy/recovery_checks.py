@@ -164,7 +164,7 @@ def _is_drill(site: Site, buckets: list[str]) -> bool:
 def confirm(site: Site) -> None:
     """Tell the operator what a new recovery will replace, in the site's notes.
 
-    Raises Unconfirmed with that text instead if the recovery is risky, and the operator has not been asked yet. It is
+    Raises Unconfirmed with that text instead if the recovery is risky, and the operator has not confirmed it. It is
     risky if it replaces data, restores another cluster's data, or creates a second cluster beside a running one. A run
     with PREPARE or a simulated run replaces nothing, and so does not ask.
     """
@@ -172,7 +172,7 @@ def confirm(site: Site) -> None:
     lines = list(_description(site))
     has_data = any(machine.facts.data for machine in site.machines) or bool(inventory.from_etcd)
     is_risky = has_data or recovery.is_foreign(site) or bool(_majority_elsewhere(site))
-    if is_risky and not (site.run.consent or inventory.prepare or site.run.is_rehearsal):
+    if is_risky and not (site.run.is_confirmed or inventory.prepare or site.run.is_rehearsal):
         raise Unconfirmed("\n".join(lines))
     for line in lines:
         site.note(line)

@@ -49,7 +49,7 @@ from cluster.deploy.inventory import (
     validate,
 )
 from cluster.deploy.keyring import BACKUP_KEY, Keyring, Source
-from cluster.deploy.run import CONFIRMED, SKIPPED, UNATTENDED, Findings, Run
+from cluster.deploy.run import SKIPPED, Findings, Run
 from cluster.deploy.steps import Keep, Refusal, Step, StopEtcd, Unconfirmed
 
 MOMENT_SECONDS = 12 * 3600
@@ -208,16 +208,9 @@ def _with_access(backup: Backup) -> Backup:
 
 
 def _run(inventory: Inventory, progress: Progress) -> Run:
-    run = Run(source=progress.source, consent=_consent(inventory, progress), chosen=progress.chosen)
+    is_confirmed = bool(inventory.confirm) or progress.answer is not None  # `_inventory` has refused a wrong name
+    run = Run(source=progress.source, is_confirmed=is_confirmed, chosen=progress.chosen)
     return planner.granted(run) if progress.granted else run
-
-
-def _consent(inventory: Inventory, progress: Progress) -> str:
-    """The value of `Run.consent`: CONFIRMED if the operator has given a cluster name, UNATTENDED if there was no
-    terminal to ask at, and otherwise "". `_inventory` has already refused a wrong name."""
-    if inventory.confirm or progress.answer is not None:
-        return CONFIRMED
-    return UNATTENDED if progress.is_unattended else ""
 
 
 def _source(request: Request, inventory: Inventory, response: Response) -> Source | None:
@@ -302,8 +295,7 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
             _plan_forward(request, inventory, response)
             return
         except Unconfirmed as unconfirmed:
-            cluster = f"the cluster of {request.given.source} ({_keyring(inventory).name})"
-            response.question = f"{unconfirmed}\nTo go on, type the name of {cluster}:"
+            response.question = _question(request, inventory, unconfirmed)
             return
         except (Refusal, OSError) as error:
             if not response.progress.may_fall_back:
@@ -312,6 +304,17 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
             response.progress = replace(response.progress, failure=failure, may_fall_back=False)
             response.notes.append(f"the move has failed, so etcd is started again: {failure}")
     _fall_back(request, inventory, response)
+
+
+def _question(request: Request, inventory: Inventory, unconfirmed: Unconfirmed) -> str:
+    """The text that asks the operator to confirm. Raises Refusal if there has been no terminal at which to ask it."""
+    name = _keyring(inventory).name
+    if request.progress.is_unattended:
+        raise Refusal(
+            f"{unconfirmed}\nNothing was changed, because there is no terminal at which to ask. To go on, repeat the "
+            f"command with CONFIRM={name}"
+        )
+    return f"{unconfirmed}\nTo go on, type the name of the cluster of {request.given.source} ({name}):"
 
 
 def _plan_forward(request: Request, inventory: Inventory, response: Response) -> None:

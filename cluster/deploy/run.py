@@ -15,10 +15,6 @@ from dataclasses import dataclass
 
 from cluster.deploy.keyring import Source
 
-CONFIRMED = "confirmed"
-"""The value of `Run.consent` if the operator has given the cluster's name."""
-UNATTENDED = "unattended"
-"""The value of `Run.consent` if the run has no terminal at which to ask for the cluster's name."""
 SKIPPED = "skipped"
 """The value of `Run.chosen` if the recovery that the run asks for was complete before the run."""
 
@@ -46,14 +42,14 @@ class Run(Findings):
     """The state of one run of the playbook. Each plan gets a Run, and returns the one for the next plan.
 
     Attributes:
-      consent: CONFIRMED, UNATTENDED, or "" while the operator has not been asked to confirm.
+      is_confirmed: the operator has given the cluster's name, at the question or as the option CONFIRM.
       is_checked: the checks that precede a recovery or an UNDO are over.
       is_granted: the options ROTATE and RETIRE have been acted on, which must happen only once in a run.
       is_rehearsal: the steps are only simulated.
       falls_back: a move from etcd has failed, so the run starts etcd again, as with the option UNDO.
     """
 
-    consent: str = ""
+    is_confirmed: bool = False
     is_checked: bool = False
     is_granted: bool = False
     is_rehearsal: bool = False

@@ -40,6 +40,11 @@ def _parsed(text: str) -> Settings:
     return tomllib.loads(text.removeprefix("\ufeff"))
 
 
+def normal_name(key: str) -> str:
+    """The name of the setting that an inventory calls `key`, which may have capitals and underscores."""
+    return key.strip().lower().replace("_", "-")
+
+
 def text_of(value: Value | None) -> str:
     """A setting's value as text, in the form that the command line takes."""
     if isinstance(value, list):
@@ -161,7 +166,7 @@ def like(other: Settings, name: str, address: str, advertised: str) -> str:
     values: dict[str, Value] = {"name": name} | {key: value for key, value in other.items() if key not in personal}
     # Put the new member's host into the URLs. Loopback and wildcard addresses stay.
     for key in values:
-        if key.startswith(("listen-", "advertise-", "initial-advertise-")):
+        if key.startswith(("listen-", "advertise-", "initial-advertise-")) and other[key]:
             host = address if key.startswith("listen-") else advertised
             values[key] = ",".join(dict.fromkeys(_moved(url, host) for url in listed(other, key)))
     # If a port listens on a host other than the one to advertise, it needs an explicit advertise setting.

@@ -19,7 +19,7 @@ class Refusal(Exception):
 
 class Unconfirmed(Refusal):
     """The refusal for an action that the operator must confirm first. The text describes the action. If there is no
-    terminal at which to ask, the run goes on without confirmation."""
+    terminal at which to ask, the run fails."""
 
 
 @dataclass(frozen=True)

@@ -3,14 +3,13 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.deploy.run import UNATTENDED
 from tests.deploy.playbook import BUCKET, Playbook
 from tests.deploy.world import World
 
 
 @pytest.fixture(scope="session")
 def founded():
-    world = World(consent=UNATTENDED)
+    world = World(is_confirmed=True)
     world.run()
     world.check_converged()
     return world

@@ -60,11 +60,11 @@ class Playbook(World):
     def running_etcd(self):
         return [alias for alias, etcd in etcd_move.members(self.facts).items() if etcd.running]
 
-    def deploy(self, options="", *, answer=None, check=False, before=lambda step: None):
+    def deploy(self, options="", *, answer="hosts", check=False, before=lambda step: None):
         """Like `make deploy OPTIONS`. Raises Failed.
 
         Args:
-          answer: what the operator types at a question. Without it, there is no terminal.
+          answer: what the operator types at a question. With None, there is no terminal.
           before: is called before each step. It can raise Interrupted, or Failed for a step that fails on its host.
         """
         self.said, self.notes, self.questions, self.summary = [], [], [], ""
@@ -107,8 +107,8 @@ class Playbook(World):
         typed = (word.split("=", 1) for word in shlex.split(options))
         variables = self.variables | {f"kvorum_{name.lower()}": value for name, value in typed}
         groups = {"kvorum": tuple(self.aliases), "kvorum_etcd": self.inventory.etcd_hosts}
-        of_hosts = dict.fromkeys(self.aliases, variables)
-        return Given("/hosts.yml", groups, tuple(self.facts), of_hosts, self.inventory.package.path)
+        of_hosts, stored = dict.fromkeys(self.aliases, variables), tuple(self.variables)
+        return Given("/hosts.yml", groups, tuple(self.facts), of_hosts, self.inventory.package.path, stored=stored)
 
     def _respond(self, request):
         response = rounds.respond(request)
@@ -187,6 +187,13 @@ class Playbook(World):
         revision = self.etcd_revision
         source = Source("/etcd.db", 1000, revision, revision, checksum=f"{revision} {is_final}", keys=7)
         return replace(source, etcd_members=self.etcd_members, is_final=is_final)
+
+
+def guard(playbook, archive):
+    """As release 0.8.0 leaves a cluster in which it has restored another's data without a confirmation."""
+    recovery = replace(playbook.recovery, guarded_archives=(archive,))
+    playbook.secrets |= Keyring("", {}).with_recovery(recovery)
+    playbook.deploy()
 
 
 def raising(error, says):

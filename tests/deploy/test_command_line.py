@@ -1,13 +1,8 @@
-"""What `make deploy` passes to Ansible. The Makefile and ops/deploy.sh run in a copy, with a stand-in for Ansible."""
+"""What `make deploy` passes to Ansible."""
 
 import json
-import os
 import re
 import shlex
-import shutil
-import subprocess
-import sys
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -15,35 +10,13 @@ import pytest
 from cluster.deploy import commands, situations
 from cluster.deploy.inventory import Inventory
 from cluster.deploy.keyring import Keyring
+from tests.deploy.make import Make
 from tests.deploy.world import PACKAGE
-
-ROOT = Path(__file__).parents[2]
-STAND_INS = {
-    "ops/develop.sh": "",
-    ".venv/bin/python": f'exec {shlex.quote(sys.executable)} -S "$@"',
-    ".venv/bin/ansible-inventory": """echo '"kvorum_package"'""",
-    ".venv/bin/ansible-playbook": r"""printf '%s\n' "$@" > arguments""",
-}
 
 
 @pytest.fixture
 def make(tmp_path):
-    """Returns the error of `make deploy WORDS` or "", and the arguments of ansible-playbook if that has run."""
-    for name, script in STAND_INS.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
-        (tmp_path / name).chmod(0o755)
-    for name in ("Makefile", "ops/deploy.sh"):
-        shutil.copy(ROOT / name, tmp_path / name)
-    (tmp_path / "hosts.yml").touch()
-
-    def make(words, **inherited):
-        command = ["make", "deploy", "INVENTORY=hosts.yml", *shlex.split(words)]
-        environment, passed = {"PATH": os.environ["PATH"], **inherited}, tmp_path / "arguments"
-        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60)
-        return done.stderr if done.returncode else "", passed.read_text().splitlines() if passed.exists() else []
-
-    return make
+    return Make(tmp_path)
 
 
 def variables(arguments):

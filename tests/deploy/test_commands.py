@@ -20,10 +20,10 @@ def refusal(playbook, options=""):
     return str(failed.value)
 
 
-@pytest.mark.parametrize("moment", ["", "10m ago"])
+@pytest.mark.parametrize("moment", ["", "AT='10m ago'"])
 @pytest.mark.parametrize("printed_by", ["the preparation", "a plain run"])
 def test_the_switch_uses_the_prepared_data_after_the_archive_has_grown(playbook, moment, printed_by):
-    playbook.deploy(f"RESTORE={BUCKET} AT='{moment}' PREPARE=yes")
+    playbook.deploy(f"RESTORE={BUCKET} {moment} PREPARE=yes")
     command = advised(playbook.summary)
     if printed_by == "a plain run":
         playbook.deploy()

@@ -1,6 +1,7 @@
-"""What the playbook's module (ops/ansible/plugins/module_utils/facts.py) reads from the files that a node writes."""
+"""What the playbook's module (ops/ansible/plugins/module_utils/) does with the files of a host."""
 
 import importlib
+import os
 import sys
 from pathlib import Path
 from types import ModuleType
@@ -36,3 +37,15 @@ def test_a_refusal_counts_unless_the_log_is_intact(facts, tmp_path, is_intact):
 def test_a_damaged_record_counts_as_a_refusal(facts, tmp_path, content):
     (tmp_path / REFUSED).write_bytes(content)
     assert facts._is_refused(str(tmp_path))
+
+
+def test_only_the_old_snapshots_of_upgrades_expire(facts, tmp_path):
+    recovery = importlib.import_module(f"{facts.__package__}.recovery")
+    new, old = "before-upgrade-0123456789ab.db", "before-upgrade-ba9876543210.db"
+    others = {"before-upgrade-by-hand.db", f"{old}.copy", "2026-01-01T000000Z.db"}
+    (tmp_path / new).touch()
+    for name in (old, *others):
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (0, 0))
+    recovery._expire_snapshots(str(tmp_path))
+    assert set(os.listdir(tmp_path)) == {new, *others}

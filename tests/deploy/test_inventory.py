@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.cli.main import main
-from cluster.deploy import secrets_directory
+from cluster.deploy import secrets_directory, settings
 from cluster.deploy.inventory import Given, validate
 from cluster.deploy.steps import Refusal
 from tests.deploy.world import PACKAGE, blank
@@ -128,3 +128,9 @@ def test_the_command_plans_and_keeps_secrets_private(tmp_path, monkeypatch, caps
     assert [line for line in first["done"] if line not in whole["done"]] == []
     assert (tmp_path / ".hosts.secrets/.gitignore").read_text() == "*\n"
     assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("*")} == {0o700, 0o600}
+
+
+def test_a_new_member_gets_an_empty_list_as_a_list():
+    """A node refuses the empty text."""
+    text = settings.like({"advertise-client-urls": []}, "h2", "10.0.0.2", "10.0.0.2")
+    assert settings.parse(text)["advertise-client-urls"] == []

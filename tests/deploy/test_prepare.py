@@ -48,12 +48,14 @@ def test_a_second_site_is_kept_ready_and_switches_when_the_first_is_lost(playboo
     assert (sorted(playbook.running().values()), playbook.counts["Prepare"]) == (playbook.aliases, 3)
 
 
-@pytest.mark.parametrize(("moment", "later", "revision"), [("", 60, 80), ("1h ago", 60, 70), ("1h ago", DAY, 80)])
+@pytest.mark.parametrize(
+    ("moment", "later", "revision"), [("", 60, 80), ("AT='1h ago'", 60, 70), ("AT='1h ago'", DAY, 80)]
+)
 def test_only_a_recent_moment_keeps_its_point_after_an_interruption(playbook, moment, later, revision):
-    playbook.deploy_until("h3: restore", f"RESTORE={BUCKET} AT='{moment}'")
+    playbook.deploy_until("h3: restore", f"RESTORE={BUCKET} {moment}")
     playbook.backups[BUCKET] = replace(playbook.backups[BUCKET], revision=80, highest=80, point="1:80:9:80")
     playbook.now += later
-    playbook.deploy(f"RESTORE={BUCKET} AT='{moment}'")
+    playbook.deploy(f"RESTORE={BUCKET} {moment}")
     assert playbook.recovery.source.revision == revision
 
 

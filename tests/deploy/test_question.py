@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.deploy.inventory import OF_RUN
 from tests.deploy.playbook import BUCKET, MOVE
 from tests.deploy.world import lose
 
@@ -36,8 +37,28 @@ def test_confirm_answers_in_advance(playbook):
     assert (playbook.questions, playbook.recovery.done) == ([], True)
 
 
-def test_a_script_goes_on_and_its_log_says_what_was_replaced(playbook):
-    playbook.deploy(f"RESTORE={BUCKET} AT='10m ago'")
+def test_without_a_terminal_every_question_is_a_refusal(playbook, moving):
+    def refuses_and_then_obeys(cluster, options, description):
+        cluster.refuses(options, f"(?s){description}.*repeat the command with CONFIRM=hosts$", answer=None)
+        cluster.deploy(f"{options} CONFIRM=hosts", answer=None)
+
+    refuses_and_then_obeys(playbook, f"RESTORE={BUCKET}", "with 1,234 keys")
+    lose(playbook, "h2", "h3")
+    refuses_and_then_obeys(playbook, "SURVIVOR=h1", "h1 continues alone")
+    assert playbook.recovery.done
+    refuses_and_then_obeys(moving, MOVE, "It is stopped and disabled")
+    refuses_and_then_obeys(moving, f"{MOVE} UNDO=yes", "etcd lacks all")
+    assert moving.running_etcd() == ["h1", "h2", "h3"]
+
+
+@pytest.mark.parametrize("name", sorted(set(OF_RUN) - {"kvorum_package"}))
+def test_the_option_of_one_run_cannot_stay_in_the_inventory(playbook, name):
+    playbook.variables[name] = "hosts"
+    playbook.refuses("", f"{name} applies to one run")
+
+
+def test_the_log_of_a_script_says_what_was_replaced(playbook):
+    playbook.deploy(f"RESTORE={BUCKET} AT='10m ago' CONFIRM=hosts", answer=None)
     assert playbook.recovery.done
     assert any("with 1,234 keys" in note for note in playbook.notes)
 

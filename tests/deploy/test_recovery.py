@@ -12,7 +12,7 @@ from cluster.deploy import steps
 from cluster.deploy.facts import Unit
 from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import Keyring, Source
-from cluster.deploy.run import SKIPPED, UNATTENDED
+from cluster.deploy.run import SKIPPED
 from tests.deploy.world import Interrupted, World, change_data, hosts, lose, refused, restarts
 
 pytestmark = pytest.mark.xdist_group("planner")
@@ -70,7 +70,7 @@ def test_a_snapshot_of_etcd_founds_a_secure_cluster():
 
 
 def test_a_lost_majority_is_recognised_and_the_newest_member_must_survive():
-    world = World(5, UNATTENDED)
+    world = World(5, is_confirmed=True)
     world.run()
     refused(world, "a quorum serves", survivor="h1")
     world.dead |= {"h3", "h4"}

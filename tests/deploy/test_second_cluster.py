@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.deploy.keyring import Source
-from tests.deploy.playbook import BUCKET, OTHER_BUCKET, Playbook
+from tests.deploy.playbook import BUCKET, OTHER_BUCKET, Playbook, guard
 from tests.deploy.world import hosts
 
 pytestmark = pytest.mark.xdist_group("planner")
@@ -23,11 +23,12 @@ def test_a_majority_outside_the_inventory_must_stop_first(playbook):
 def test_a_copy_on_other_hosts_must_not_share_the_bucket(playbook, is_guarded):
     if is_guarded:
         playbook.deploy(f"RESTORE={OTHER_BUCKET}")
+        guard(playbook, BUCKET)
     playbook.want(hosts=hosts(4, 5, 6))
     playbook.refuses(f"RESTORE={BUCKET}", "of this cluster still run")
 
 
-def test_the_drill_of_release_0_4_works_in_a_script_and_asks_at_a_terminal(playbook):
+def test_a_drill_beside_the_running_cluster_asks_first(playbook):
     playbook.want(hosts=hosts(4, 5, 6))
     playbook.variables.clear()
     playbook.refuses(f"RESTORE={BUCKET}", "is not the name", answer="no")

@@ -30,11 +30,11 @@ def blank(number):
 
 
 class World(Prediction):
-    def __init__(self, members=3, consent=""):
-        """Without `consent`, the operator is at a terminal, and a question ends the run."""
+    def __init__(self, members=3, is_confirmed=False):
+        """Unless `is_confirmed`, a question ends the run."""
         super().__init__({f"h{number}": blank(number) for number in range(1, 10)}, {}, PACKAGE)
         self.inventory = Inventory(tuple(Host(f"h{n}") for n in range(1, members + 1)), PACKAGE, "/hosts.secrets")
-        self.consent = consent
+        self.is_confirmed = is_confirmed
         self.now, self.dead, self.counts = 1.8e9, set(), Counter()
         self.founding, self.said, self.notes, self.checked, self.restored = None, [], [], [], set()
         self.prepared, self.etcd_revision, self.returns_to_etcd = {}, 50, False
@@ -97,7 +97,7 @@ class World(Prediction):
     def run(self, dice=None, source=None, **requests):
         """With `dice`, the run may end at any point. `source` is what the backup contains. Returns the problems."""
         inventory, self.said, self.notes = replace(self.inventory, **requests), [], []
-        run = Run(source=source, consent=self.consent)
+        run = Run(source=source, is_confirmed=self.is_confirmed)
         for _ in range(200):
             plan = planner.plan(inventory, run, self.observe(), self.secrets, self.now, ("rules", {"a.json": "{}"}))
             self.ended_with = run = plan.following

@@ -31,7 +31,8 @@ class Operator:
         self.members, self.monitoring, self.variables = list(machines[:3]), [], {}
 
     def start(self, *options, text=None, script=ROOT / "ops/deploy.sh", terminal=None, **variables):
-        """Write the inventory, or `text` instead, and start `make deploy`'s script."""
+        """Write the inventory, or `text` instead, and start `make deploy`'s script. Without a terminal, a recovery is
+        confirmed in advance."""
         groups = {"kvorum": self.members, "kvorum_monitoring": self.monitoring}
         hosts = {group: {"hosts": {one.name: None for one in its}} for group, its in groups.items() if its}
         described = yaml.safe_dump({"all": {"children": hosts, "vars": self.variables}}, sort_keys=False)
@@ -43,6 +44,8 @@ class Operator:
             "ANSIBLE_SSH_ARGS": shlex.join(["-F", str(self.ssh_config), *shared]),
             "ANSIBLE_HOME": str(self.directory / "ansible"),
         }
+        if not terminal and variables.keys() & {"RESTORE", "SURVIVOR", "FROM_ETCD"}:
+            environment["CONFIRM"] = "hosts"
         return subprocess.Popen(
             [*(["setsid", "--ctty"] if terminal else []), script, self.inventory, *options],
             env=os.environ | environment | variables,

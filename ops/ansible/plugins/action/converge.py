@@ -22,6 +22,7 @@ from ansible import constants, context
 from ansible.errors import AnsibleConnectionFailure, AnsibleError, AnsiblePromptInterrupt, AnsiblePromptNoninteractive
 from ansible.plugins.action import ActionBase
 from ansible.utils.display import Display
+from ansible.utils.vars import load_extra_vars
 
 Json = dict[str, Any]
 _DISPLAY = Display()
@@ -56,11 +57,13 @@ class ActionModule(ActionBase):  # type: ignore[misc]
         variables = self._variables
         groups = {str(name): _plain(hosts) for name, hosts in variables["groups"].items()}
         aliases = (groups.get("kvorum") or groups["all"]) + groups.get("kvorum_monitoring", [])
+        of_hosts = {alias: _ours(variables["hostvars"][alias]) for alias in aliases}
         given = {
             "source": os.path.abspath(variables["ansible_inventory_sources"][0]),
             "groups": groups,
             "playing": _plain(variables["ansible_play_hosts_all"]),
-            "variables": {alias: _ours(variables["hostvars"][alias]) for alias in aliases},
+            "variables": of_hosts,
+            "stored": sorted(set().union(*of_hosts.values()) - load_extra_vars(self._loader).keys()),
             "package": str(self._task.args.get("package", "")),
             "began": float(self._task.args.get("began", 0)) or time.time(),
             "arguments": _plain(context.CLIARGS),
@@ -189,6 +192,10 @@ def _request(last: Json, check: bool) -> Json:
 
 def _prompt(question: str) -> str | None:
     """The operator's answer, or None without a terminal."""
+    if terminal := os.environ.get("DEPLOY_TERMINAL_FD"):  # ops/deploy.sh has found the output redirected
+        with open(int(terminal), "w", encoding="utf-8", closefd=False) as file:
+            print(question, file=file)
+        question = ""
     try:
         return str(_DISPLAY.prompt_until(question).decode(errors="replace"))
     except AnsiblePromptNoninteractive:

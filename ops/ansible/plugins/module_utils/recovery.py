@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import shutil
 import tarfile
 import time
@@ -37,6 +38,8 @@ Json = dict[str, Any]
 _STAGING = os.path.dirname(PREPARED)
 _PLACES = f"{STATE}/prepared.json"
 """The directories beside which data is prepared: that of the WAL if it is separate, and then that of the data."""
+_UPGRADE_SNAPSHOT = re.compile(r"before-upgrade-[0-9a-f]{12}\.db")
+_RETENTION_SECONDS = 7 * 86400
 _CLEARED = f"{_STAGING}/cleared"
 """Exists once a switch has set the former data aside, so what is in those directories from then on is the new data."""
 _BACKUP = f"{_STAGING}/backup"
@@ -239,3 +242,13 @@ def snapshot(request: Json, step: Json) -> None:
     if done.returncode:
         raise Failure(done.stderr[-2000:].strip())
     shutil.chown(step["path"], "kvorum", "kvorum")
+    _expire_snapshots(directory)
+
+
+def _expire_snapshots(directory: str) -> None:
+    """Remove the snapshots of upgrades that are over a week old. `snapshot rotate` removes only its own. Call this when
+    a new one is durable, so that a crash leaves at least that."""
+    for name in filter(_UPGRADE_SNAPSHOT.fullmatch, os.listdir(directory)):
+        path = os.path.join(directory, name)
+        if time.time() - os.path.getmtime(path) > _RETENTION_SECONDS:
+            os.unlink(path)
