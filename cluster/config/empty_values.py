@@ -1,7 +1,7 @@
 """Which settings may be empty. An empty value usually comes from an unset variable, so it never selects a default.
 
     KVORUM_* and the TOML file           only MEANINGFUL
-    flags                                also etcd's other settings, and --compatible-with, which Helm's users clear
+    flags                                also etcd's other settings, as in etcd
     ETCD_* and etcd's YAML file          all of etcd's settings, which are then unset, as in etcd
 
 Generated configurations of etcd have many empty values, such as --wal-dir="". They are refused all the same where they
@@ -42,7 +42,7 @@ _EFFECTIVE = frozenset({*BY_NAME, *etcd_settings.DEFAULTS})
 _OWN = frozenset(name for name in BY_NAME if name.startswith(_NOT_IN_ETCD))
 
 REFUSED_IN_OWN_SOURCES = _EFFECTIVE - MEANINGFUL
-REFUSED_AS_FLAGS = (_OWN - {"compatible-with"}) | {"data-dir"}
+REFUSED_AS_FLAGS = _OWN | {"data-dir"}
 REFUSED_IN_ETCDS_SOURCES = _OWN
 
 _RESTRICTIONS = {

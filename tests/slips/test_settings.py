@@ -46,7 +46,7 @@ def from_image(variables):
 
 
 SOURCES = {
-    "flag": (lambda name: sources.gather({name: ""}, {}, print), ETCDS - {"data-dir"} | {"compatible-with"}),
+    "flag": (lambda name: sources.gather({name: ""}, {}, print), ETCDS - {"data-dir"}),
     "KVORUM_": (lambda name: sources.gather({}, {variable("KVORUM_", name): ""}, print), VALUES),
     "TOML": (lambda name: from_file("a.toml", f'{name} = ""'), VALUES),
     "ETCD_": (lambda name: sources.gather({}, {variable("ETCD_", name): ""}, print), ETCDS),
