@@ -69,7 +69,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
         if not keyspace.applied[0]:
             return refused(f"the member of {where} has no data: it has never reached a quorum")
         if found := next((finding for finding in journal.verify(wal) if not finding.ok), None):
-            return _damaged_wal(wal / found.file, found.offset)
+            return _damaged_wal(found.file, found.offset)
         print(write(keyspace, target))
     except StoreDamaged as error:
         return _damaged(where, str(blob_files.located(where / "store", error)))
@@ -152,7 +152,7 @@ def wal_obstacle(data_dir: Path, wal: Path, *, is_given: bool) -> str:
     return ""
 
 
-def _damaged_wal(file: Path, offset: int) -> int:
+def _damaged_wal(file: str, offset: int) -> int:
     print(
         f"kvorum: {file} is damaged at offset {offset}, so the store may lack the latest writes. {SALVAGE}. To export "
         "the store as it is, give an empty directory as --wal-dir",

@@ -141,6 +141,7 @@ def test_an_export_does_not_pass_over_a_damaged_wal(world, capsys):
     words = RECIPES["export"].words("export")
     code, _, printed = run(words, capsys)
     assert (code, world.created()) == (Exit.DAMAGED, set())
+    assert f"kvorum: {segment} is damaged" in printed
     assert "an empty directory as --wal-dir" in printed
     Path("no-wal").mkdir()
     assert run([*words, "--wal-dir=no-wal"], capsys)[0] == 0
