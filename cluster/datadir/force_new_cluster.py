@@ -9,8 +9,8 @@ but not known to be committed proves nothing, even if it removes the last other 
 An uncommitted removal of this member is ignored likewise. So if a crash leaves the forced entry in the log but not
 marked as committed, the next start appends another.
 
-While another member is running, this one refuses to start: the cluster may still work, and there must not be two. A
-flag that was left in the settings therefore does no harm after the cluster has gained new members.
+While another member is running, this one refuses to start: the cluster may still work, and there must not be two. As in
+etcd, the flag applies to every start. If it was left in the settings, it acts again when all other members are down.
 
 If a crash interrupted the installation of a snapshot, the installation is completed first. A damaged store
 that opens is used as it is, and the node keeps reporting the damage.
