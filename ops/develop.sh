@@ -117,14 +117,17 @@ get_node() {
 get_jdk() {
     has_jdk && return
     fetch jdk "JDK 25" "openjdk 25.*" || { say "continuing without JDK 25"; return; }
+    # Trust the machine's CAs, as Debian's JDK does.
+    store=/etc/ssl/certs/java/cacerts
+    [ ! -e $store ] || ln -sf $store $fetched/jdk/lib/jvm/lib/security/cacerts
     expose jdk/bin java javac javap
 }
 
 # conda-forge's Maven is too old as well, but any Maven can download a newer one.
 get_maven() {
     version=3.10.3
-    ! has_maven && has_jdk || return 0
-    has mvn || apt maven || { say "continuing without Maven 3.10"; return; }
+    has_maven && return
+    has mvn && has_jdk || { say "continuing without Maven 3.10"; return; }
     say "fetching Maven $version into $fetched/apache-maven-$version/"
     mvn -B -q org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy -DoutputDirectory=$fetched \
         -Dartifact=org.apache.maven:apache-maven:$version:tar.gz:bin >&2 || fail "the download of Maven failed"
@@ -233,6 +236,7 @@ check)
     ;;
 bindings)
     get_node
+    has mvn || optional maven
     get_jdk
     get_maven
     ;;
