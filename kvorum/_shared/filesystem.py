@@ -93,6 +93,7 @@ def atomic_write(path: str | os.PathLike[str], *, mode: int = 0o600, replace: bo
                 os.replace(partial, target)
             else:
                 _link(partial, target)
+                partial.unlink(missing_ok=True)
     except OSError as error:
         if error.filename == os.fspath(partial):  # the user does not know that name
             raise OSError(error.errno, error.strerror, os.fspath(path)) from None
