@@ -47,7 +47,15 @@ Names and defaults are etcd's wherever etcd has the setting. In order of precede
 | Flag | `--heartbeat-interval 50` | A boolean flag without a value means true. |
 | `KVORUM_*` variable | `KVORUM_HEARTBEAT_INTERVAL=50` | Tools' variables, such as `KVORUM_RESTART`, are ignored. |
 | Configuration file | `heartbeat-interval = 50` | TOML, or etcd's YAML file. |
-| `ETCD_*` variable | `ETCD_HEARTBEAT_INTERVAL=50` | Ignored if there is a file, as in etcd. Empty means unset. |
+| `ETCD_*` variable | `ETCD_HEARTBEAT_INTERVAL=50` | Ignored if there is a file, as in etcd. |
+
+An empty value or an empty file is refused, because an unset variable or a failed template leaves one. To get the
+default, omit the setting. There are two exceptions:
+
+- An empty `auth-token`, `initial-cluster-token`, `cors`, `host-whitelist`, `listen-client-urls`,
+  `listen-client-http-urls` or `listen-metrics-urls` is a value.
+- As in etcd, its own flags, `ETCD_*` variables and YAML keys may be empty, unless that would lead to another data
+  directory, a new cluster or a less protected port.
 
 Settings are read at startup, so a change needs a restart. Certificates and CURVE keys are
 reloaded while the node runs. As in etcd, a number with a leading 0 is octal.

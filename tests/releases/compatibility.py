@@ -28,6 +28,9 @@ LIFTED = {
 """Limits and requirements that were lifted, which breaks no program: the recorded line, and the one that replaces
 it."""
 
+REMOVED: dict[str, str] = {}
+"""Deliberate breaks: a recorded line, and the words with which the changelog names it in its upgrade step."""
+
 _CALLABLE = re.compile(r"([\w.:]+)\((.*)\)")
 _KIND = re.compile(r"( async generator| async| coroutine| generator| property)?$")
 _REFINEMENTS = {("", " property"), (" async", " coroutine")}
@@ -45,7 +48,8 @@ def folders() -> list[str]:
 
 
 def recorded(folder: str, name: str) -> set[str]:
-    return {LIFTED.get(line, line) for line in path(folder, name).read_text().splitlines()}
+    """The lines of a list that must still hold."""
+    return {LIFTED.get(line, line) for line in path(folder, name).read_text().splitlines()} - REMOVED.keys()
 
 
 def promised_python(folder: str) -> set[str]:

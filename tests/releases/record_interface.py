@@ -3,7 +3,7 @@
     python -m tests.releases.record_interface                  the working tree, after a deliberate addition
     python -m tests.releases.record_interface RELEASE TREE     a release; TREE is a checkout of it with a built .venv
 
-The lists of the working tree may only grow: nothing is written if a recorded line no longer holds.
+Nothing is written if a recorded line no longer holds, unless the changelog names its removal (compatibility.REMOVED).
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def main(arguments: list[str]) -> None:
         folder = PRESENT
         lists = observe(folder, Path(sys.executable).parent)
         if PRESENT in compatibility.folders() and (lines := lost(lists)):
-            sys.exit("\n".join(("The interface may only grow, but it has lost:", *lines)))
+            sys.exit("\n".join(("The interface has lost lines that the changelog does not name:", *lines)))
     else:
         sys.exit(__doc__)
     (compatibility.HERE / folder).mkdir(exist_ok=True)

@@ -15,7 +15,7 @@ from cluster.config.node import resolve
 from cluster.config.sources import gather
 from kvorum import aio, errors, recipes, results
 from kvorum.sync.pipeline import Pending
-from tests.releases import listing, probing
+from tests.releases import compatibility, listing, probing
 from tests.releases.archives import WITH_PLAYBOOK
 from tests.releases.compatibility import (
     LISTS,
@@ -29,7 +29,7 @@ from tests.releases.compatibility import (
     recorded,
     satisfies,
 )
-from tests.system.harness.cluster import Cluster
+from tests.system.harness.cluster import ROOT, Cluster
 from tests.timing import HANG_SECONDS
 
 each_list = pytest.mark.parametrize("folder", folders())
@@ -61,6 +61,18 @@ def present(cluster):
 
 def test_every_release_has_its_lists() -> None:
     assert {*RELEASES, PRESENT} == set(folders())
+
+
+def test_the_changelog_names_each_removal() -> None:
+    changelog = (ROOT / "CHANGELOG.md").read_text()
+    assert [line for line, words in compatibility.REMOVED.items() if words not in changelog] == []
+
+
+def test_a_listed_removal_is_accepted(monkeypatch) -> None:
+    line = "kvorumctl put --prev-kv"
+    assert line in recorded(PRESENT, "commands")
+    monkeypatch.setitem(compatibility.REMOVED, line, "`--prev-kv`")
+    assert line not in recorded(PRESENT, "commands")
 
 
 @each_list
@@ -97,9 +109,11 @@ def test_variables_and_keys_of_the_file_set_their_settings(folder, tmp_path) -> 
     variables = {words[1]: words[3] for words in lines if words[0] == "variable"}
     assert gather({}, variables, pytest.fail) == {name: name for name in variables.values()}
     file = tmp_path / "defaults.toml"
-    file.write_text("".join(f"{words[1]} = {words[3]}\n" for words in lines if words[0] == "key"))
+    defaults = {words[1]: words[3] for words in lines if words[0] == "key"}
+    unset = {name for name, text in defaults.items() if text == "''"}  # a file may only omit them
+    file.write_text("".join(f"{name} = {text}\n" for name, text in defaults.items() if name not in unset))
     values = gather({"config-file": str(file)}, {}, pytest.fail)
-    assert set(values) == set(variables.values())
+    assert set(values) == set(variables.values()) - unset
     caches = {"cache_bytes": 16 << 20, "value_cache_bytes": 128 << 20} if "cache-bytes" in values else {}
     fixed = resolve({})._replace(movable_ports=(), **caches)
     assert resolve(values) == fixed, "a port that the file names does not move, and its caches do not shrink"

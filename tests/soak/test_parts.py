@@ -18,7 +18,6 @@ ONLY_NAME_FILES = (
     "tests/test_documents.py",
     "tests/test_layout.py",
     "tests/test_shell_settings.py",
-    "tests/releases/old_tests/exceptions.py",
     "tests/system/harness/failpoints.py",
 )
 """They name test files without running them in `make soak`."""
