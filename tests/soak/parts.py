@@ -74,7 +74,7 @@ PARTS = (
     ),
     Part(
         "kubernetes",
-        ("system/kubernetes/", "helm/"),
+        ("system/kubernetes/", "helm/", "slips/test_chart"),
         (
             "tests.system.kubernetes.programs:installed",
             "tests.system.kubernetes.programs:image",
