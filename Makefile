@@ -44,7 +44,7 @@ help:
 	@echo "make docs    regenerate the dashboards, and the reference pages for commands, settings and metrics"
 	@echo "make pictures         take the manual's pictures of the console and the status page"
 	@echo "make site    build the manual and the Python reference as a searchable site, into build/site/"
-	@echo "make clean   remove what was built, the cluster's data and .venv/"
+	@echo "make clean   remove what was built, the cluster's data and .venv/, but not the packages in build/deploy/"
 
 up:
 	@ops/develop.sh check $(PORTS)
@@ -184,7 +184,8 @@ site:
 	@echo "open build/site/index.html"
 
 clean: down
-	rm -rf .venv .kvorum build *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin
+	[ ! -d build ] || find build/ -mindepth 1 -maxdepth 1 ! -name deploy -exec rm -rf {} +
+	rm -rf .venv .kvorum *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin
 	rm -rf bindings/node/node_modules bindings/node/build bindings/node/src/generated bindings/java/target bindings/minimal/kvorumpb
 	rm -rf ops/bench/node/node_modules ops/bench/java/target ops/grafana/preview/node_modules ops/site/node_modules
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis
