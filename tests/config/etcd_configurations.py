@@ -395,8 +395,9 @@ VALUES = {
         means={"log_level": "warn", "log_format": "json"},
     ),
     "empty flags, as templates leave them": Row(
-        "--wal-dir= --cert-file= --key-file= --trusted-ca-file= --discovery-srv= --listen-metrics-urls= --cors="
+        "--wal-dir= --cert-file= --key-file= --trusted-ca-file= --discovery-srv= --listen-metrics-urls="
     ),
+    "an empty list of members": Row("--initial-cluster=", serves=Serves.NEITHER, says="--initial-cluster is empty"),
     "an empty log level": Row("--log-level=", means={"log_level": "info"}),
     "the highest log levels": Row("--log-level=dpanic", means={"log_level": "error"}),
     "a rotated log that can't be written": Row("--enable-log-rotation --log-outputs=ca.crt/etcd.log"),
