@@ -1,13 +1,17 @@
 """What the playbook's module (ops/ansible/plugins/module_utils/) does with the files of a host."""
 
 import importlib
+import json
 import os
+import subprocess
 import sys
 from pathlib import Path
 from types import ModuleType
 
 import pytest
 
+from cluster.cli import running_node
+from cluster.cli.main import main
 from cluster.datadir.files import REFUSED
 from cluster.datadir.own_log import OwnLog
 
@@ -49,3 +53,24 @@ def test_only_the_old_snapshots_of_upgrades_expire(facts, tmp_path):
         os.utime(tmp_path / name, (0, 0))
     recovery._expire_snapshots(str(tmp_path))
     assert set(os.listdir(tmp_path)) == {new, *others}
+
+
+def test_a_member_is_restarted_although_the_new_release_refuses_its_former_file(facts, tmp_path, monkeypatch):
+    """Release 0.8.0 has accepted empty settings, and the file keeps them until the member has stopped."""
+    member = importlib.import_module(f"{facts.__package__}.member")
+    (config := tmp_path / "kvorum.toml").write_text(f'data-dir = "{tmp_path}"\naudit-log = ""\n')
+    (tmp_path / "node.json").write_text(json.dumps({"data_dir": str(tmp_path)}))
+    (tmp_path / "LOCK.raft").touch()
+    monkeypatch.setattr(running_node, "UNIT_CONFIG", str(config))
+    monkeypatch.setattr(running_node, "UNIT_NODES", str(tmp_path / "node.json"))
+
+    def attempt(program, *words):
+        return subprocess.CompletedProcess(words, main(list(words)), "", "")
+
+    commands = []
+    stand_ins = dict.fromkeys(("check_and_install", "put_config", "start"), lambda *_: None)
+    stand_ins |= {"state": lambda unit: "active", "attempt": attempt, "run": lambda *words: commands.append(words)}
+    for name, value in (stand_ins | {"CONFIG": str(config)}).items():
+        monkeypatch.setattr(member, name, value)
+    member.restart({"wait_seconds": 0}, {"guarded": True})
+    assert commands == [("systemctl", "stop", member.MEMBER)]

@@ -100,7 +100,8 @@ def restart(request: Json, step: Json) -> None:
     check_and_install(request, step)
     deadline = time.monotonic() + request["wait_seconds"]
     while step["guarded"] and state(MEMBER) == "active":
-        done = attempt(f"{BIN}/kvorum", "can-stop", "--config-file", CONFIG)
+        # This finds the running node without its file, which the release that is now installed may refuse.
+        done = attempt(f"{BIN}/kvorum", "can-stop")
         if done.returncode == 0:
             break
         if time.monotonic() > deadline:
