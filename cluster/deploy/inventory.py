@@ -398,7 +398,7 @@ def _host(variables: _Variables, read: Callable[[str], str]) -> Host:
     except reading.CertificateError as error:
         raise Refusal(f"{alias}: {error}") from error
     agent = None
-    if variables.values.get("kvorum_backup_agent") not in (None, False):
+    if _TRUTH.get(str(variables.values.get("kvorum_backup_agent", False)).lower(), True):
         agent = {str(key): str(value) for key, value in variables.mapping("kvorum_backup_agent").items()}
         for key, value in agent.items():
             if not re.fullmatch(r"BACKUP_(ARCHIVE|OPTIONS|METRICS)|AWS_[A-Z0-9_]+", key) or not value.isprintable():

@@ -30,6 +30,13 @@ def test_three_names_are_enough():
     assert [host.alias for host in inventory.hosts] == ["h1", "h2", "h3"]
 
 
+@pytest.mark.parametrize("value", [False, "false", "False", "no"])
+def test_a_host_can_turn_the_backup_agent_off(value):
+    """An INI file gives the value as text."""
+    inventory = validated(kvorum_backup_agent="{}", of_h1={"kvorum_backup_agent": value})
+    assert [host.backup_agent for host in inventory.hosts] == [None, {}, {}]
+
+
 def test_values_may_be_strings():
     inventory = validated(
         {"kvorum": ("h1", "h2"), "kvorum_monitoring": ("h3",), "web": ("h3",)},
