@@ -18,6 +18,7 @@ member runs, and that of a member whose volume is new, and which therefore has s
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import UTC, datetime
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
@@ -75,7 +76,8 @@ def _reason_to_ignore(config: NodeConfig, requested: int) -> str:
     if _is_new_member(config):
         return "this member has never participated in a cluster"
     if 0 < requested * 1000 <= last_quorum.read(config.data_dir).time_ms:
-        return "this member has had a leader since it was set"
+        when = datetime.fromtimestamp(requested, UTC)
+        return f"this member has had a leader since it was set, at {when:%FT%TZ} by the clock of Helm's machine"
     return ""
 
 

@@ -53,3 +53,10 @@ def test_a_request_does_not_pass_to_a_new_volume(config, tmp_path, left):
 def test_a_request_lapses_when_the_member_has_a_leader(config):
     last_quorum.write(config.data_dir, last_quorum.LastQuorum(8000, frozenset({1, 2}), {2: "tcp://db-2:2380"}))
     assert [start(config, "db-1 7"), start(config, "db-1 9")] == [False, True]
+
+
+def test_the_warning_shows_a_clock_that_is_behind(config, monkeypatch):
+    monkeypatch.setattr(force_request.log, "warn", (warnings := []).append)
+    last_quorum.write(config.data_dir, last_quorum.LastQuorum(8000, frozenset({1, 2}), {2: "tcp://db-2:2380"}))
+    assert not start(config, "db-1 7")
+    assert "at 1970-01-01T00:00:07Z by the clock of Helm's machine" in warnings[0]
