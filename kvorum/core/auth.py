@@ -132,7 +132,14 @@ def list_users_response(*, timeout: float | None = None) -> Request[pb.AuthUserL
 def change_password(
     name: str, password: str, *, timeout: float | None = None
 ) -> Request[pb.AuthUserChangePasswordResponse]:
-    """Change a user's password, which invalidates the user's auth tokens. Raises UserNotFound."""
+    """Change a user's password, which invalidates the user's auth tokens.
+
+    Raises:
+      UserNotFound.
+      ValueError: `password` is empty, which would lock the user out.
+    """
+    if not password:
+        raise ValueError("change_password() needs a password that is not empty")
     request = pb.AuthUserChangePasswordRequest(name=name, password=password)
     return _write(Method.USER_CHANGE_PASSWORD, request, pb.AuthUserChangePasswordResponse, timeout)
 

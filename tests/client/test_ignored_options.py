@@ -50,3 +50,8 @@ def test_a_user_needs_exactly_one_way_to_log_in(node: FakeNode, arguments: dict[
         client.add_user("ada", **arguments)
     with pytest.raises(ValueError, match="exactly one of"):
         asyncio.run(add())
+
+
+def test_a_password_is_not_changed_to_an_empty_one(node: FakeNode) -> None:
+    with kvorum.client(node.address) as client, pytest.raises(ValueError, match="not empty"):
+        client.change_password("root", "")

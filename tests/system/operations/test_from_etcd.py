@@ -222,7 +222,7 @@ def test_a_user_whose_password_was_taken_away_gets_none(tmp_path: Path, cluster:
     snapshot = tmp_path / "snapshot.db"
     with kvorum.client(cluster.endpoints, timeout=30) as client:
         client.add_user("bob", "builder")
-        client.change_password("bob", "")
+        cluster.request(0, Method.USER_CHANGE_PASSWORD, pb.AuthUserChangePasswordRequest(name="bob"))
         with snapshot.open("wb") as file:
             client.snapshot(file)
         client.remove_user("bob")
