@@ -1,7 +1,7 @@
 """The KVORUMCTL_ and ETCDCTL_ environment variables.
 
-An empty or misspelled variable of kvorumctl's own is refused, because the default that it leaves can be another server,
-or no encryption. Another variable without an effect causes a warning. No message shows a variable's value.
+An empty variable of kvorumctl's own is refused. So is a misspelled one if the default that it leaves can be another
+server, another user, or no encryption. Another variable without an effect causes a warning. No message shows a value.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ PREFIXES = ("KVORUMCTL_", "ETCDCTL_")
 MEMBER_FILE = "/etc/kvorum/kvorumctl.env"
 _OF_MEMBER = ("endpoints", "user", "curve_server_key", "curve_client_key")
 _NOT_ETCDCTLS = ("password_file", "curve_server_key", "curve_client_key")
+_OF_ACCESS = (*_OF_MEMBER, "password", "password_file", "auth_jwt_token", "cacert", "cert", "key", "insecure_transport")
+"""The settings that choose the server, the user and the encryption."""
 _COMMAND_VARIABLES = ("CLUSTER", "WATCH_KEY", "WATCH_RANGE_END")
 
 
@@ -75,8 +77,9 @@ def meant_for_kvorumctl(environment: Mapping[str, str], settings: Iterable[str])
 
 
 def refuse_mistakes(environment: Mapping[str, str], settings: Iterable[str], overridden: Collection[str]) -> None:
-    """Raise Failure if a variable of kvorumctl's own is empty or misspelled. For etcdctl's, empty means unset.
+    """Raise Failure if a variable of kvorumctl's own is empty, or is a misspelling that leaves one of _OF_ACCESS unset.
 
+    For etcdctl's variables, empty means unset.
     `settings` are the names of the supported global flags, and `overridden` those on the command line.
     """
     known = [*settings, *map(str.lower, _COMMAND_VARIABLES)]
@@ -85,11 +88,12 @@ def refuse_mistakes(environment: Mapping[str, str], settings: Iterable[str], ove
         for variable in own:
             if environment.get(variable) == "" and name not in overridden:
                 raise Failure(Exit.BAD_ARGS, f"{variable} is empty. Give it a value, or run: unset {variable}")
-    names = [name.upper() for name in known]
     for variable in environment:
-        name = variable.removeprefix(PREFIXES[0])
-        if name != variable and name not in names and (meant := closest(name, names)):
-            raise Failure(Exit.BAD_ARGS, f"there is no variable {variable}. Did you mean {PREFIXES[0]}{meant}?")
+        if not variable.startswith(PREFIXES[0]):
+            continue
+        meant = closest(variable.removeprefix(PREFIXES[0]), known)
+        if meant in _OF_ACCESS and meant not in overridden and variables(meant)[0] not in environment:
+            raise Failure(Exit.BAD_ARGS, f"there is no variable {variable}. Did you mean {variables(meant)[0]}?")
 
 
 def refuse_srv_records(environment: Mapping[str, str]) -> None:
