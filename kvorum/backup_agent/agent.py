@@ -174,6 +174,11 @@ class Agent:
         self.history: History | None = None
         """The history of the latest run."""
 
+    @property
+    def is_restorable(self) -> bool:
+        """Whether the agent has reached the cluster, and the archive has a snapshot for the changes that it stores."""
+        return self._run is not None and self._run.snapshot is not None
+
     # ---- changes
 
     def follow(self) -> bool:

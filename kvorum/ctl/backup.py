@@ -66,8 +66,8 @@ def run(
     adopt: bool,
 ) -> None:
     """Keeps ARCHIVE at most 5 seconds behind the cluster, until SIGTERM, SIGINT or SIGHUP. It continues where the
-    archive ends, and waits while the cluster or the storage is unavailable. With authentication, it needs the role
-    root."""
+    archive ends, and waits while the cluster or the storage is unavailable. If it is stopped before it has reached the
+    cluster, or before its first snapshot is complete, it fails. With authentication, it needs the role root."""
     settings.ignore_format()
     for endpoint in settings.endpoints:  # checks the flags, and asks for the password
         settings.client(endpoint).close()
@@ -98,6 +98,8 @@ def run(
             service.run(lambda: bool(signals))
         except NOT_PERMITTED as error:
             raise Failure(Exit.ERROR, f"{error.text} (a backup needs --user with the role root)") from None
+        if not worker.is_restorable:
+            raise Failure(Exit.INTERRUPTED, "stopped before the cluster's present state was backed up")
 
 
 def _working_client(settings: Settings, endpoints: list[str], dial_seconds: float) -> Client:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 
 import click
 
 from kvorum import errors
+from kvorum._shared.threads import parallel_map
 from kvorum.backup import choice
 from kvorum.backup.archive import READ_AHEAD_SEGMENTS, Archive, ArchiveError, Chain, DamagedPiece
 from kvorum.backup.objects import StoreError
@@ -113,9 +113,8 @@ def _altered(archive: Archive, chain: Chain) -> list[DamagedPiece]:
     segments = archive.segments(chain)
     try:
         archive.check_snapshot(chain.snapshot)
-        with ThreadPoolExecutor(READ_AHEAD_SEGMENTS) as pool:
-            while some := list(islice(segments, READ_AHEAD_SEGMENTS)):
-                list(pool.map(archive.body, some))
+        while some := list(islice(segments, READ_AHEAD_SEGMENTS)):
+            parallel_map(archive.body, some)
     except DamagedPiece as damage:
         return [] if archive.has_expired(chain.snapshot) else [damage]
     return []

@@ -19,12 +19,12 @@ change or a restart between two responses also causes a difference, so it counts
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha1
 from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.threads import parallel_map
 from kvorum.overview.addresses import PIN, addresses, is_etcd, is_grpc
 from kvorum.wire import PROTOCOL, Method
 
@@ -226,8 +226,7 @@ class RollCall:
     def _update_member_lists(self, nodes: _Nodes) -> bool:
         """Replace the member lists of this cluster's nodes by current ones. Returns whether one has changed."""
         own = [node for node in _responding(nodes, nodes).values() if node.ids[0] == self._cluster_id]
-        with ThreadPoolExecutor(len(own)) as pool:
-            updated = list(pool.map(self._updated, own))
+        updated = parallel_map(self._updated, own)
         nodes.update({_address(node.endpoint): node for node in updated})
         return list(map(_member_ids, own)) != list(map(_member_ids, updated))
 
@@ -269,8 +268,7 @@ class RollCall:
     def _visit(self, endpoints: Iterable[str], nodes: _Nodes) -> None:
         """Query these endpoints concurrently and add the results to `nodes`."""
         new = {address: endpoint for endpoint in endpoints if (address := _address(endpoint)) not in nodes}
-        with ThreadPoolExecutor(max(len(new), 1)) as pool:
-            nodes.update(zip(new, pool.map(self._node, new.values()), strict=True))
+        nodes.update(zip(new, parallel_map(self._node, new.values()), strict=True))
 
     def _node(self, endpoint: str) -> _Node | errors.KvorumError:
         try:

@@ -14,11 +14,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.threads import parallel_map
 from kvorum.overview.roster import Ask, RollCall
 from kvorum.wire import Method
 
@@ -151,9 +151,8 @@ class Surveyor:
             seen.disagreement = entry.disagreement
             seen.is_founder = entry.is_founder
             members.append(seen)
-        with ThreadPoolExecutor(max(len(members), 1)) as pool:
-            before = dict(zip(members, pool.map(self._first_status, members), strict=True))
-            list(pool.map(self._look, members))
+        before = dict(zip(members, parallel_map(self._first_status, members), strict=True))
+        parallel_map(self._look, members)
         committed = max((status.raftIndex for status in before.values()), default=0)
         splits = roster.splits or _missed_revisions(before) or self._rival_leaders(before)
         return Survey(roster.cluster_id, members, roster.outsiders, committed, splits)

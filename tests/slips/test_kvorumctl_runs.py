@@ -6,6 +6,7 @@ After each run the bystander is unchanged, no secret is printed, and exit code 0
 import os
 import re
 import signal
+import socket
 import sys
 import tempfile
 from contextlib import ExitStack
@@ -16,6 +17,7 @@ from subprocess import DEVNULL
 import click
 import pytest
 
+from kvorum.ctl.errors import Exit
 from tests.conftest import environment
 from tests.slips import kvorumctl_signalled
 from tests.slips.kvorumctl_world import RECIPES, Servers, World, commands
@@ -140,7 +142,7 @@ def secret_options():
                 yield path, param.opts[0]
 
 
-@pytest.mark.parametrize(("path", "option"), secret_options())
+@pytest.mark.parametrize(("path", "option"), list(secret_options()))
 def test_a_secret_in_place_of_its_path_is_not_printed(new_world, path, option):
     world = new_world()
     words = [word.replace("http://", "https://") for word in world.words(RECIPES[path])]
@@ -179,6 +181,30 @@ def test_a_signal_ends_an_endless_command(new_world, path, number):
     assert code != 0 or path in ("elect", "ui", "backup run"), "only a service has done its work when it is stopped"
     for prefix in ("leader/", "applied/"):
         assert world.ours.get_prefix_response(prefix, count_only=True).count == 0
+
+
+def stopped_at_a_silent_server(world, line):
+    """Send SIGTERM to a command that waits for its server, and return the exit code."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(HANG_SECONDS)
+        flags = [f"--endpoints=tcp://127.0.0.1:{server.getsockname()[1]}", "--command-timeout=1h"]
+        with Run(world, [*line.split(), *flags]) as run, server.accept()[0]:
+            run.process.terminate()
+            return run.process.wait(HANG_SECONDS)
+
+
+@pytest.mark.soak(except_for=["check health"])
+@pytest.mark.parametrize("line", ["check health", "snapshot rotate snapshots", "member can-stop a"])
+def test_a_silent_server_does_not_delay_the_end(new_world, line):
+    assert stopped_at_a_silent_server(new_world(), line) == -signal.SIGTERM
+
+
+def test_an_agent_that_has_backed_up_nothing_fails(new_world, ports):
+    with Run(new_world(), ["backup", "run", "new-archive", f"--endpoints=tcp://127.0.0.1:{ports.base}"]) as run:
+        eventually(lambda: "will retry" in run.err)
+        run.process.terminate()
+        assert run.process.wait(HANG_SECONDS) == Exit.INTERRUPTED
+        assert "stopped before" in run.err
 
 
 @pytest.mark.soak(except_for=["export-closed", "export-full", "undo-unread"])

@@ -1,0 +1,26 @@
+"""Runs blocking calls in parallel."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+def parallel_map(function: Callable[[T], R], items: Collection[T]) -> list[R]:
+    """Call `function` for each item in a thread of its own, and return the results in order.
+
+    An interrupt does not wait for the calls, so that a silent server cannot delay the end of a command.
+    """
+    pool = ThreadPoolExecutor(max(len(items), 1))
+    waits = True
+    try:
+        return list(pool.map(function, items))
+    except KeyboardInterrupt:
+        waits = False
+        raise
+    finally:
+        pool.shutdown(wait=waits)
