@@ -184,7 +184,7 @@ site:
 	@echo "open build/site/index.html"
 
 clean: down
-	[ ! -d build ] || find build/ -mindepth 1 -maxdepth 1 ! -name deploy -exec rm -rf {} +
+	[ ! -d build ] || find build -mindepth 1 -maxdepth 1 ! -name deploy -exec rm -rf {} +
 	rm -rf .venv .kvorum *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin
 	rm -rf bindings/node/node_modules bindings/node/build bindings/node/src/generated bindings/java/target bindings/minimal/kvorumpb
 	rm -rf ops/bench/node/node_modules ops/bench/java/target ops/grafana/preview/node_modules ops/site/node_modules

@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -117,3 +118,12 @@ def test_the_advised_dry_run_keeps_the_arguments_of_a_printed_command(make, orde
 def test_another_makefile_may_pass_on_its_own_variables(make):
     error, arguments = make("STAGE=production", MAKELEVEL="1")
     assert (error, variables(arguments)) == ("", {})
+
+
+def test_make_clean_spares_the_deployed_packages(make, tmp_path):
+    for name in ("build/deploy/kvorum-0f.tar.gz", "build/packages/kvorum.tar.gz", "build/.hidden"):
+        make.install(name, "")
+    for name in ("kvorum", "cluster", "storage", "native", "tests"):
+        (tmp_path / name).mkdir()
+    subprocess.run(["make", "--old-file=down", "clean"], cwd=tmp_path, check=True)
+    assert sorted(path.name for path in (tmp_path / "build").rglob("*")) == ["deploy", "kvorum-0f.tar.gz"]
