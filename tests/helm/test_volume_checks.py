@@ -7,7 +7,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from tests.helm.chart import Helm, Refused, only, pod_of
+from tests.helm.chart import Helm, Refused, hook, only, pod_of
 
 pytestmark = pytest.mark.soak
 
@@ -137,6 +137,12 @@ def test_a_request_to_force_keeps_its_time_until_the_value_changes(helm, render_
         assert variables == [{"name": "CHECK_FORCED", "value": "kvorum-1"}]
     undated = only(helm.render({"forceNewCluster": "kvorum-1"}), "ConfigMap", "-members")
     assert undated["data"]["force-request"] == "kvorum-1 0"
+
+
+def test_a_healthy_cluster_can_be_rolled_back_to_the_revision_of_its_recovery(helm, render_over):
+    members = only(helm.render(), "ConfigMap", "-members")
+    job = hook(render_over([members], {"forceNewCluster": "kvorum-1"}), "pre-rollback")
+    assert job["spec"]["template"]["spec"]["containers"][0]["env"] is None
 
 
 def test_a_request_that_was_left_in_an_earlier_chart_is_long_past(helm, render_over):

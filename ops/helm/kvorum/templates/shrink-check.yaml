@@ -1,6 +1,7 @@
 {{- /*
 The hook, which asks the members whether the values take effect (kvorum/ctl/release_check.py). Takes (list $ EVENT).
-A rollback restores nothing, so its `restore.from` is one that was left over.
+A rollback restores nothing, so its `restore.from` is one that was left over. So is its `forceNewCluster`: a member
+that has had a leader since ignores it, if it has a time.
 */ -}}
 {{- define "kvorum.shrinkCheck" -}}
 {{- $event := last . -}}
@@ -12,7 +13,8 @@ A rollback restores nothing, so its `restore.from` is one that was left over.
 {{- $_ := set $options "RESTORE_POINT" (get $settings "initial-backup-point") -}}
 {{- end -}}
 {{- if hasPrefix "pre" $event -}}
-{{- if not (include "kvorum.earlierForceRequest" .) -}}
+{{- $isUndated := hasSuffix " 0" (include "kvorum.forceRequest" .) -}}
+{{- if and (not (include "kvorum.earlierForceRequest" .)) (or (eq $event "pre-upgrade") $isUndated) -}}
 {{- $_ := set $options "FORCED" .Values.forceNewCluster -}}
 {{- end -}}
 {{- else -}}
