@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from time import perf_counter_ns
 
 import click
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.threads import parallel_map
 from kvorum.core import api
 from kvorum.ctl import environment, go_format, long_calls
 from kvorum.ctl.errors import Exit, Failure
@@ -45,8 +45,7 @@ def health(settings: Settings, cluster: bool | None) -> None:
     printer = settings.printer()
     printer.refuse("protobuf")
     chosen = targets(settings, cluster)
-    with ThreadPoolExecutor(len(chosen.all)) as pool:
-        found = list(pool.map(lambda one: _health(settings, one), chosen.all))
+    found = parallel_map(lambda one: _health(settings, one), chosen.all)
     printer.health(found)
     sick = [one for one in found if not one.healthy]
     if printer.format == "simple":

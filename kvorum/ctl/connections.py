@@ -53,7 +53,7 @@ class Connections:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for client in self._clients.values():
+        for client in list(self._clients.values()):  # after an interrupt, a thread can still add one
             client.close()
 
 

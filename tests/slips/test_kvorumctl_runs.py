@@ -194,7 +194,7 @@ def stopped_at_a_silent_server(world, line):
 
 
 @pytest.mark.soak(except_for=["check health"])
-@pytest.mark.parametrize("line", ["check health", "snapshot rotate snapshots", "member can-stop a"])
+@pytest.mark.parametrize("line", ["check health", "snapshot rotate snapshots", "member can-stop a", "endpoint health"])
 def test_a_silent_server_does_not_delay_the_end(new_world, line):
     assert stopped_at_a_silent_server(new_world(), line) == -signal.SIGTERM
 
