@@ -2,8 +2,8 @@
 
 The last occurrence of a boolean flag wins. It overrides the flag's default and its environment variable.
 
-An option takes any word as its value, except in a command that has --dry-run, which none of etcdctl's has. There it
-takes no other option: with an unset variable, `--prefix $UNSET --dry-run` would use --dry-run as the prefix, and write.
+An option takes any word as its value, except in a command that has --yes, which none of etcdctl's has. There it takes
+no other option: with an unset variable, `--prefix $UNSET --dry-run` would use --dry-run as the prefix, and write.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ def option_names(ctx: click.Context) -> set[str]:
 def _next_value(ctx: click.Context, name: str, rest: Iterator[str]) -> list[str]:
     """Take the value of the option `name` from `rest`, as a list of one word, or of none if no word is left.
 
-    In a command that has --dry-run, raises UsageError if the word is another option, also in the form `--option=x`. A
+    In a command that has --yes, raises UsageError if the word is another option, also in the form `--option=x`. A
     password is refused only if it is exactly an option's name.
     """
     value = next(rest, None)
@@ -114,7 +114,7 @@ def _next_value(ctx: click.Context, name: str, rest: Iterator[str]) -> list[str]
         return []
     following = value if name.endswith("password") else value.partition("=")[0]
     names = option_names(ctx)
-    if "--dry-run" in names and following in names and not ctx.resilient_parsing:
+    if "--yes" in names and following in names and not ctx.resilient_parsing:
         joined = f"{name}=VALUE" if name.startswith("--") else f"{name}VALUE"
         raise click.UsageError(
             f"{name} needs a value, but the option {following} follows. If that is the value, write {joined}", ctx

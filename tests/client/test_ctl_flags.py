@@ -135,6 +135,7 @@ def test_it_works(run: Run, line: str, out: str) -> None:
         ("get a --prefix=maybe", "does not take a value"),
         ("import --prefix --dry-run -y", "--prefix needs a value, but the option --dry-run follows"),
         ("import --prefix --endpoints=127.0.0.1:1 -y", "--prefix needs a value"),
+        ("migrate --from=ftp://x --prefix --finish", "--prefix needs a value, but the option --finish follows"),
         ("undo a --to-revision 1 --state-file --dry-run -y", "--state-file needs a value"),
         ("undo a --to-revision 1 --password --dry-run -y", "--password needs a value"),
         ("undo --revision 2 --prefix -y", "either a KEY or --prefix"),
