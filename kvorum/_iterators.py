@@ -13,14 +13,11 @@ import functools
 import inspect
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from types import MethodType
-from typing import Any, Generic, ParamSpec, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from kvorum.errors import KvorumError
 
-P = ParamSpec("P")
 T = TypeVar("T")
-G = TypeVar("G")
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _FlaggedFunction:
@@ -42,22 +39,22 @@ class _FlaggedFunction:
         return self._function(*args, **kwargs)
 
 
-def generator_function(function: F) -> F:
+def generator_function[F: Callable[..., Any]](function: F) -> F:
     """Mark a function that returns a GuardedGenerator, for inspect.isgeneratorfunction()."""
     return cast(F, _FlaggedFunction(function, inspect.CO_GENERATOR))
 
 
-def async_generator_function(function: F) -> F:
+def async_generator_function[F: Callable[..., Any]](function: F) -> F:
     """Mark a function that returns a GuardedAsyncGenerator, for inspect.isasyncgenfunction()."""
     return cast(F, _FlaggedFunction(function, inspect.CO_ASYNC_GENERATOR))
 
 
-def coroutine_function(function: F) -> F:
+def coroutine_function[F: Callable[..., Any]](function: F) -> F:
     """Mark a function that returns a coroutine, for inspect.iscoroutinefunction()."""
     return cast(F, _FlaggedFunction(function, inspect.CO_COROUTINE))
 
 
-class _Guard(Generic[G]):
+class _Guard[G]:
     """The base of the generator proxies, which remember the exception that has finished their generator."""
 
     def __init__(self, start: Callable[[], G], restarts: bool) -> None:
@@ -85,7 +82,7 @@ class _Guard(Generic[G]):
         raise RuntimeError(f"this iterator is incomplete, because {self._failure!r} has interrupted it")
 
 
-class GuardedGenerator(_Guard[Any], Generator[T, None, None]):
+class GuardedGenerator(_Guard[Any], Generator[T]):
     """A proxy of a generator. After an exception has finished the generator, the next read raises or restarts it."""
 
     def send(self, value: None) -> T:
@@ -107,7 +104,7 @@ class GuardedGenerator(_Guard[Any], Generator[T, None, None]):
         return item
 
 
-class GuardedAsyncGenerator(_Guard[Any], AsyncGenerator[T, None]):
+class GuardedAsyncGenerator(_Guard[Any], AsyncGenerator[T]):
     async def asend(self, value: None) -> T:
         generator = self._usable()
         try:
@@ -131,19 +128,19 @@ class GuardedAsyncGenerator(_Guard[Any], AsyncGenerator[T, None]):
         await self._generator.aclose()
 
 
-def guarded(generate: Callable[P, Iterator[T]]) -> Callable[P, Generator[T, None, None]]:
+def guarded[**P, T](generate: Callable[P, Iterator[T]]) -> Callable[P, Generator[T]]:
     """Decorate a generator function, so that after an exception every further read of its generator raises too."""
 
     @functools.wraps(generate)
-    def start(*args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+    def start(*args: P.args, **kwargs: P.kwargs) -> Generator[T]:
         return GuardedGenerator(functools.partial(generate, *args, **kwargs), restarts=False)
 
     return generator_function(start)
 
 
-def guarded_async(generate: Callable[P, AsyncGenerator[T, None]]) -> Callable[P, AsyncGenerator[T, None]]:
+def guarded_async[**P, T](generate: Callable[P, AsyncGenerator[T]]) -> Callable[P, AsyncGenerator[T]]:
     @functools.wraps(generate)
-    def start(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
+    def start(*args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T]:
         return GuardedAsyncGenerator(functools.partial(generate, *args, **kwargs), restarts=False)
 
     return async_generator_function(start)

@@ -199,7 +199,7 @@ def _load(path: str | os.PathLike[str]) -> tuple[bytes, bytes | None]:
     damaged = f"{os.fspath(path)} is damaged, or is not a file of CURVE keys"
     try:
         public, secret = load_certificate(path)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise ValueError(f"{damaged}: it has no public key") from None
     if not all(_is_key(key) for key in (public, secret) if key is not None):
         raise ValueError(f"{damaged}: a key is not 40 characters of Z85")
@@ -220,5 +220,5 @@ def _is_key(text: bytes) -> bool:
 
     try:
         return len(z85.decode(text)) == 32
-    except (ValueError, KeyError, struct.error):
+    except ValueError, KeyError, struct.error:
         return False

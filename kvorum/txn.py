@@ -11,7 +11,7 @@ transaction. A get sees the changes of the operations before it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Generic, Literal, Protocol, TypedDict, TypeVar, Unpack
+from typing import Any, Literal, Protocol, TypedDict, Unpack
 
 from kvorum import etcd_pb2 as pb
 from kvorum.keys import prefix_end
@@ -132,9 +132,6 @@ def prefix_range(prefix: Key) -> tuple[bytes, bytes]:
     return key or b"\0", prefix_end(key)
 
 
-E = TypeVar("E")
-
-
 def range_request(key: Key, range_end: Key | None = None, **options: Unpack[RangeOptions]) -> pb.RangeRequest:
     """Build the RangeRequest for `key`, or for [key, range_end).
 
@@ -161,7 +158,7 @@ def range_request(key: Key, range_end: Key | None = None, **options: Unpack[Rang
     return request
 
 
-def _named(table: dict[str, E], name: object, option: str) -> E:
+def _named[E](table: dict[str, E], name: object, option: str) -> E:
     if name not in table:
         raise ValueError(f"{option} is one of {', '.join(table)}, not {name!r}")
     return table[str(name)]
@@ -345,10 +342,7 @@ class Transactions:
     txn = staticmethod(txn)
 
 
-R = TypeVar("R")
-
-
-class Txn(Generic[R]):
+class Txn[R]:
     """Builds a transaction. if_(), then() and else_() may be called several times; commit() sends it."""
 
     def __init__(self, commit: Callable[[list[pb.Compare], list[pb.RequestOp], list[pb.RequestOp]], R]) -> None:

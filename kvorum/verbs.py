@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from typing import Generic, NamedTuple, ParamSpec, TypeVar
+from typing import NamedTuple
 
 from kvorum import _deprecation
 from kvorum.core import api
@@ -55,11 +55,8 @@ __all__ = [
 
 _deprecation.warn(__name__, "kvorum.core.api")
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class Ask(NamedTuple, Generic[T]):
+class Ask[T](NamedTuple):
     """The old form of a Request, in which `payload` is named `request`, and `idempotent` is named `again`.
 
     It has the new names as properties, so it is usable as a Request.
@@ -80,11 +77,11 @@ class Ask(NamedTuple, Generic[T]):
         return self.again
 
 
-def read(ask: Ask[T], reply: bytes) -> T:
+def read[T](ask: Ask[T], reply: bytes) -> T:
     return api.read(Request(*ask), reply)
 
 
-def _verb(build: Callable[P, Request[T]]) -> Callable[P, Ask[T]]:
+def _verb[**P, T](build: Callable[P, Request[T]]) -> Callable[P, Ask[T]]:
     @functools.wraps(build)
     def verb(*args: P.args, **kwargs: P.kwargs) -> Ask[T]:
         return Ask(*build(*args, **kwargs))

@@ -14,7 +14,6 @@ import asyncio
 import os
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 import pytest
 
@@ -27,7 +26,6 @@ BUSY_FACTOR_MAX = 2
 ENFORCE = "TEST_KVORUM_TIME_BOUNDS"
 """The environment variable that enforces the bounds of the tests in the first two tiers."""
 
-T = TypeVar("T")
 
 _running: pytest.Item | None = None
 
@@ -54,7 +52,7 @@ def upper_bound(seconds: float, *, busy: bool = False) -> float:
     return seconds if os.environ.get(ENFORCE) else seconds + HANG_SECONDS
 
 
-def eventually(
+def eventually[T](
     attempt: Callable[[], T],
     *,
     what: object = "it",

@@ -12,7 +12,6 @@ import itertools
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -34,7 +33,6 @@ _ONLY_FOR_ROOTS = (
     SignatureAlgorithmOID.ECDSA_WITH_SHA1,
 )
 """The weak signature algorithms, which members accept only in a trust anchor. `cryptography` does not verify them."""
-E = TypeVar("E", bound=x509.ExtensionType)
 
 
 class CertificateError(ValueError):
@@ -59,7 +57,7 @@ class Certificate:
     def signed(self, other: Certificate) -> bool:
         try:
             other.parsed.verify_directly_issued_by(self.parsed)
-        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
             return False
         return True
 
@@ -83,7 +81,7 @@ def certificates(pem: bytes) -> list[Certificate]:
         raise CertificateError("it contains a damaged certificate") from error
 
 
-def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
+def extension[E: x509.ExtensionType](certificate: x509.Certificate, kind: type[E]) -> E | None:
     return next((present.value for present in certificate.extensions if isinstance(present.value, kind)), None)
 
 

@@ -236,5 +236,5 @@ def _mechanism(endpoint: str) -> bytes:
         with socket.create_connection((url.hostname, url.port or 0), CALL_SECONDS) as port, port.makefile("rb") as file:
             port.sendall(_CURVE_GREETING)  # a port with CURVE waits for this
             return file.read(32)[12:].rstrip(b"\0")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return b""

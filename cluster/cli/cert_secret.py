@@ -34,7 +34,7 @@ def renew(given: argparse.Namespace) -> None:
     try:
         secret = json.load(sys.stdin.buffer)
         files = {name: base64.b64decode(text) for name, text in secret["data"].items()}
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise CertificateError("standard input must be one Secret, from `kubectl get secret NAME -o json`") from None
     if missing := [name for name in ("tls.crt", "ca.crt", "ca.key") if name not in files]:
         raise CertificateError(f"the Secret has no {missing[0]}, so `kvorum cert secret` has not created it")

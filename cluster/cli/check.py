@@ -388,7 +388,7 @@ def _is_left_to_systemd(path: str) -> bool:
 def _is_running(config: NodeConfig) -> bool:
     try:
         return os.path.exists(f"/proc/{json.loads(Path(config.data_dir, 'pids.json').read_bytes())['supervisor']}")
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return False
 
 

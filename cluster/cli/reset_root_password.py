@@ -134,7 +134,7 @@ def _prompted() -> bytes:
             raise ConfigError("--prompt: the passwords differ")
     except UnicodeError:
         raise ConfigError("--prompt: expected text in UTF-8") from None
-    except (EOFError, KeyboardInterrupt):
+    except EOFError, KeyboardInterrupt:
         raise _Failure("cancelled, so nothing was changed") from None
     return password
 

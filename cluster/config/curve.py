@@ -159,5 +159,5 @@ def _decoded(text: str) -> bytes:
         return b""
     try:
         return base64.b85decode(text.translate(_TO_BASE85))
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         return b""

@@ -96,7 +96,7 @@ def _srv(name: str) -> list[tuple[str, int]]:
 
     try:
         response = dns.resolver.resolve(name, "SRV")
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []
     except dns.exception.DNSException as error:
         raise Unresolved(f"--discovery-srv: the DNS query for {name} failed: {error}") from error

@@ -183,7 +183,7 @@ def _lists_itself(data: Path, identity: Identity) -> bool:
         return f"{identity.member_id:x}" in json.loads((data / files.PEERS).read_bytes())
     except FileNotFoundError:
         return False
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return True
 
 
@@ -249,7 +249,7 @@ def _admitted_wal(seen: Observation) -> Wal:
     wal = Path(seen.wal_dir)
     try:
         admitted_id = int(json.loads(Path(seen.data_dir, files.ADMITTED).read_bytes())["log_id"], 16)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return Wal.USED
     if detection.claimed_log_id(wal) in (None, admitted_id):
         return Wal.USED

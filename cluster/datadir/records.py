@@ -6,17 +6,15 @@ import errno
 import json
 import os
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from cluster.datadir.data_dir import replace_file
 from cluster.datadir.unusable import UnusableDataDir
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 
-Record = TypeVar("Record")
 
-
-def read(directory: str, name: str, decode: Callable[[Any], Record]) -> Record | None:
+def read[Record](directory: str, name: str, decode: Callable[[Any], Record]) -> Record | None:
     """The JSON content of the file `name`, passed through `decode`; None if the file is missing. Raises UnusableDataDir
     if it cannot be read or decoded."""
     path = os.path.join(directory, name)

@@ -94,7 +94,7 @@ def finish(store: Path, prev: tuple[int, int]) -> None:
         return
     try:
         is_committed = tuple(json.loads((copy / "CONTENTS").read_bytes())[:2]) == prev
-    except (FileNotFoundError, ValueError):  # step 1 was interrupted
+    except FileNotFoundError, ValueError:  # step 1 was interrupted
         is_committed = False
     if not is_committed:
         shutil.rmtree(copy)

@@ -5,12 +5,10 @@ from __future__ import annotations
 import dataclasses
 import types
 import typing
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-def decode(kind: type[T], value: object) -> T:
+def decode[T](kind: type[T], value: object) -> T:
     """Convert a JSON value to the type `kind`.
     Raises ValueError, with the path of the value that has the wrong type."""
     decoded: T = _decode(kind, value, kind.__name__)

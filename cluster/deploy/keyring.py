@@ -189,7 +189,7 @@ class Keyring:
         stem = self.directory.rpartition("/")[2].removesuffix(".secrets")
         return re.sub(r"[^A-Za-z0-9._-]", "", stem).lstrip("._-")[:64] or "cluster"
 
-    def _decoded(self, kind: type[codec.T], name: str) -> codec.T:
+    def _decoded[T](self, kind: type[T], name: str) -> T:
         try:
             return codec.decode(kind, json.loads(self.files.get(name, "{}")))
         except ValueError as error:

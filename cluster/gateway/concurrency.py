@@ -110,7 +110,7 @@ def lock(request: pb.LockRequest) -> Steps[None]:
     try:
         header = yield from _wait_for_turn(entry, "mutex: session is expired")
         yield Reply(pb.LockResponse(header=header, key=entry.key))
-    except (Cancelled, errors.KvorumError):
+    except Cancelled, errors.KvorumError:
         yield from _withdraw(entry)
         raise
 
@@ -130,7 +130,7 @@ def campaign(request: pb.CampaignRequest) -> Steps[None]:
         yield from _wait_for_turn(entry, NOT_LEADER)
         leader = pb.LeaderKey(name=request.name, key=entry.key, rev=entry.created, lease=lease)
         yield Reply(pb.CampaignResponse(header=entry.header, leader=leader))
-    except (Cancelled, errors.KvorumError):
+    except Cancelled, errors.KvorumError:
         yield from _withdraw(entry)
         raise
 

@@ -48,7 +48,7 @@ def asks_for_watches(batch: bytes) -> bool:
     try:
         record = wire.decode(batch, 1)[0]
         hello = pb.HelloRequest.FromString(record.payload)
-    except (wire.MalformedBatch, IndexError, DecodeError):
+    except wire.MalformedBatch, IndexError, DecodeError:
         return False
     return (record.method, record.kind, hello.protocol, hello.watches) == (Method.HELLO, Kind.CALL, wire.PROTOCOL, True)
 

@@ -241,7 +241,7 @@ def decode(head: bytes, body: bytes = b"") -> Message:
     """
     try:
         return _decode(head, body)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         raise MalformedMessage(f"head of {len(head)} bytes is incomplete") from None
     except MalformedEntries as malformed:
         raise MalformedMessage(str(malformed)) from None

@@ -113,7 +113,7 @@ def main(argv: Sequence[str]) -> int:
 
         for name in argv[1:]:
             importlib.import_module(name)
-    except (MemoryError, OSError):  # the next attempt may succeed
+    except MemoryError, OSError:  # the next attempt may succeed
         raise
     except Exception as error:
         traceback.print_exc()

@@ -18,18 +18,15 @@ from __future__ import annotations
 
 from bisect import bisect_right, insort
 from collections.abc import Iterator
-from typing import Generic, TypeVar
 
 from storage.mvcc.pages import upper_bound
-
-T = TypeVar("T")
 
 BALANCE = 0.7
 EMPTY_MAX = 64
 """The number of intervals without values up to which the tree is not rebuilt to remove them."""
 
 
-class Interval(Generic[T]):
+class Interval[T]:
     """A range [key, end) and the values added for it, in the order in which they were added."""
 
     __slots__ = ("end", "key", "values")
@@ -39,7 +36,7 @@ class Interval(Generic[T]):
         self.values: dict[T, None] = {}
 
 
-class _Node(Generic[T]):
+class _Node[T]:
     __slots__ = ("end", "interval", "key", "left", "max_end", "right", "size")
 
     def __init__(self, interval: Interval[T]) -> None:
@@ -60,7 +57,7 @@ class _Node(Generic[T]):
                 self.max_end = max(self.max_end, child.max_end)
 
 
-class _IntervalTree(Generic[T]):
+class _IntervalTree[T]:
     """A search tree of the ranges that have both a start and an end."""
 
     def __init__(self) -> None:
@@ -129,7 +126,7 @@ class _IntervalTree(Generic[T]):
                     yield node.interval
 
 
-def _in_order(root: _Node[T] | None) -> Iterator[_Node[T]]:
+def _in_order[T](root: _Node[T] | None) -> Iterator[_Node[T]]:
     stack: list[_Node[T]] = []
     node = root
     while stack or node is not None:
@@ -141,7 +138,7 @@ def _in_order(root: _Node[T] | None) -> Iterator[_Node[T]]:
         yield visited
 
 
-def _balanced(nodes: list[_Node[T]]) -> _Node[T] | None:
+def _balanced[T](nodes: list[_Node[T]]) -> _Node[T] | None:
     """A balanced tree of these nodes, which are sorted."""
 
     def of(low: int, high: int) -> _Node[T] | None:
@@ -156,7 +153,7 @@ def _balanced(nodes: list[_Node[T]]) -> _Node[T] | None:
     return of(0, len(nodes))
 
 
-class RangeIndex(Generic[T]):
+class RangeIndex[T]:
     """An index of values by range [key, end). An `end` of None means the key alone, and b"" all keys from `key` on."""
 
     def __init__(self) -> None:
@@ -223,7 +220,7 @@ class RangeIndex(Generic[T]):
         return intervals
 
 
-def _discard(interval: Interval[T], value: T) -> bool:
+def _discard[T](interval: Interval[T], value: T) -> bool:
     """Remove a value from the interval, and return whether it was the last one."""
     del interval.values[value]
     return not interval.values

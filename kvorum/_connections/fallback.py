@@ -289,7 +289,7 @@ def _member_id(connection: Connection, hello: bytes) -> int | None:
     """The member ID in the batch with the response to Hello. None if the channel would not accept that response."""
     try:
         return read_hello(connection, HEADER.unpack_from(hello)[3], hello[HEADER.size :], 0).header.member_id
-    except (KvorumError, DecodeError):
+    except KvorumError, DecodeError:
         return None
 
 

@@ -94,7 +94,7 @@ def look_up(endpoint: str, ip_address: str = "") -> tuple[str, Identity]:
     """
     try:
         return _ask_over_http(endpoint, ip_address)
-    except (NoHttp, NoNativePort):
+    except NoHttp, NoNativePort:
         # gRPC may be next. In the caller's thread, this slow import would block an event loop, and Python's importer
         # would swallow the TimeoutError of a signal handler, because that is an OSError.
         importlib.import_module("kvorum._connections.grpc.socket_thread")
@@ -121,7 +121,7 @@ def _ask_over_http(endpoint: str, ip_address: str) -> tuple[str, Identity]:
             body = answer.read(ANSWER_BYTES_MAX)
         finally:
             connection.close()
-    except (http.client.HTTPException, ConnectionResetError, BrokenPipeError):
+    except http.client.HTTPException, ConnectionResetError, BrokenPipeError:
         raise _without_http1(endpoint, _greeting(ip_address or host, int(port))) from None
     except (OSError, ValueError) as error:
         raise NotFound(str(error)) from None
@@ -133,7 +133,7 @@ def _ask_over_http(endpoint: str, ip_address: str) -> tuple[str, Identity]:
         (address,) = usable([of_same_host(named, endpoint)], endpoint)
         if address.startswith("tcp://"):
             return address, Identity(int(header["member_id"]), int(header["cluster_id"]), hello.get("instance_id", ""))
-    except (ValueError, LookupError, TypeError, AttributeError, StopIteration, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, StopIteration, RecursionError:
         pass  # reported below, like any other response without an address
     kind = ProxyOutage if answer.status in _OUTAGE_STATUSES else NoNativePort
     raise kind(f"an HTTP server that names no port for kvorum clients (status {answer.status}); {_ADVICE}")

@@ -13,9 +13,6 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from random import SystemRandom
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 NEXT_ADDRESS_SECONDS = 0.25
 """How long gRPC and HTTP wait for a response before they dial the next address too (RFC 8305)."""
@@ -28,7 +25,7 @@ class NotFound(Exception):
     """A lookup failed. The message gives the reason."""
 
 
-class Lookup(Generic[T]):
+class Lookup[T]:
     """Runs `find(address)` in a thread. `done` becomes readable when `result` is set. The owner closes it."""
 
     def __init__(self, find: Callable[[str], T], address: str) -> None:
@@ -132,7 +129,7 @@ class Rotation:
         return LAST_RESORT_SECONDS if address == self._reached else NEXT_ADDRESS_SECONDS
 
 
-def race(rotation: Rotation, found: list[str], ask: Callable[[str], T]) -> tuple[str, T]:
+def race[T](rotation: Rotation, found: list[str], ask: Callable[[str], T]) -> tuple[str, T]:
     """Call `ask` for the addresses in `found`, with staggered starts. Returns the first that succeeds, and its result.
 
     If all calls raise, this raises one of their errors. Blocking. Each call runs in a thread that is never cancelled,

@@ -14,7 +14,7 @@ import threading
 import weakref
 from collections.abc import Callable
 from types import BuiltinFunctionType
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 import zmq
 
@@ -118,7 +118,7 @@ class _NamedDial(NamedTuple):
     untried: list[str]
 
 
-class Transport(Generic[C]):
+class Transport[C: AnyConnection]:
     """The sockets of one channel. It never blocks, and a network failure never raises here.
 
     Args:

@@ -4,13 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
-def parallel_map(function: Callable[[T], R], items: Collection[T]) -> list[R]:
+def parallel_map[T, R](function: Callable[[T], R], items: Collection[T]) -> list[R]:
     """Call `function` for each item in a thread of its own, and return the results in order.
 
     An interrupt does not wait for the calls, so that a silent server cannot delay the end of a command.

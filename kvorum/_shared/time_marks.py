@@ -19,7 +19,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 BACK_MS: Final = 1000
 """The smallest decrease from one mark to the next that is taken as proof of a wrong clock.
@@ -32,11 +32,9 @@ ERROR_FACTOR: Final = 10
 The decrease understates the error, because the real time that passed between the two marks offsets a part of it.
 """
 
-Place = TypeVar("Place")
-
 
 @dataclass(frozen=True)
-class Cut(Generic[Place]):
+class Cut[Place]:
     """The place of a time in a sequence of changes.
 
     The changes before `first` were made at or before the time, and those from `last` on after it. If the two differ,
@@ -49,7 +47,7 @@ class Cut(Generic[Place]):
     """Whether the marks cross the time elsewhere too, and those crossings were dismissed as a wrong clock's."""
 
 
-def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Place]:
+def cut[Place](marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Place]:
     """Find where the changes after `time_ms` begin: at the place of a mark, or at `end`.
 
     `marks` are (place, time in ms), in the order of the changes. The last one should have the place `end` and the time
@@ -91,7 +89,7 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
     return Cut(places[first], places[last], is_decided and len(ups) > 1)
 
 
-def _turning_points(marks: Iterable[tuple[Place, int]], time_ms: int) -> list[tuple[Place, int]]:
+def _turning_points[Place](marks: Iterable[tuple[Place, int]], time_ms: int) -> list[tuple[Place, int]]:
     """Reduce `marks` to those that cut() needs.
 
     These are the first, the last, and the two on either side of each crossing of `time_ms` and of each decrease by

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import aclosing, asynccontextmanager
 from random import Random
-from typing import IO, TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import IO, TYPE_CHECKING, Any, Concatenate, Self, TypeVar, Unpack, cast
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
@@ -55,11 +55,10 @@ if TYPE_CHECKING:
     from kvorum.undo import Difference, UndoOptions
     from kvorum.undo.aio import Plan
 
-P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], Coroutine[Any, Any, T]]:
+def _method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], Coroutine[Any, Any, T]]:
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         return self.call(build(*args, **kwargs))
 
@@ -67,22 +66,22 @@ def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], 
     return method
 
 
-def _stream_method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], AsyncGenerator[T, None]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
+def _stream_method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], AsyncGenerator[T]]:
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T]:
         return self.read_stream(build(*args, **kwargs))
 
     api.describe(method, build, "AsyncGenerator[{}, None]")
     return method
 
 
-def _pair_stream_method(
+def _pair_stream_method[**P](
     build: Callable[P, Request[pb.RangeResponse]],
-) -> Callable[Concatenate[Client, P], AsyncGenerator[tuple[bytes, KVMetadata], None]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[tuple[bytes, KVMetadata], None]:
+) -> Callable[Concatenate[Client, P], AsyncGenerator[tuple[bytes, KVMetadata]]]:
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[tuple[bytes, KVMetadata]]:
         return pairs(self.read_stream(build(*args, **kwargs)))
 
     @guarded_async
-    async def pairs(parts: AsyncGenerator[pb.RangeResponse, None]) -> AsyncGenerator[tuple[bytes, KVMetadata], None]:
+    async def pairs(parts: AsyncGenerator[pb.RangeResponse]) -> AsyncGenerator[tuple[bytes, KVMetadata]]:
         async with aclosing(parts):
             async for part in parts:
                 for pair in results.pairs(part):
@@ -185,7 +184,7 @@ class Client(BrowseMethods):
     @async_generator_function
     @_deprecation.renamed_argument("ask", "request")
     @guarded_async
-    async def read_stream(self, request: Request[T]) -> AsyncGenerator[T, None]:
+    async def read_stream(self, request: Request[T]) -> AsyncGenerator[T]:
         """Send a streaming request and yield each part of the response."""
         stream = Stream()
         first = True
@@ -295,7 +294,7 @@ class Client(BrowseMethods):
 
     def diff(
         self, prefix: Key, from_revision: int, to_revision: int | None = None, *, exact: bool = False
-    ) -> AsyncGenerator[Difference, None]:
+    ) -> AsyncGenerator[Difference]:
         """Iterate over the keys under `prefix` whose value or lease differs between two revisions, in key order.
 
         Args:
@@ -424,7 +423,7 @@ class Client(BrowseMethods):
                 self._driver.schedule()
             raise
 
-    async def _download(self, reader: SnapshotReader, is_shared: bool) -> AsyncGenerator[bytes, None]:
+    async def _download(self, reader: SnapshotReader, is_shared: bool) -> AsyncGenerator[bytes]:
         """Yield the chunks of a snapshot, which can be empty.
 
         Later chunks are requested ahead (kvorum.core.read_ahead), unless the connection `is_shared` with other calls.

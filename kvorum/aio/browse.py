@@ -32,7 +32,7 @@ class BrowseMethods(ABC):
     @guarded_async
     async def ls(
         self, prefix: Key = b"", *, separator: Key = b"/", timeout: float | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Iterate over the keys and folders one level below `prefix`. See kvorum.Client.ls()."""
         async with aclosing(self._pages(browse.list_pages(prefix, separator, timeout))) as pages:
             async for page in pages:
@@ -57,7 +57,7 @@ class BrowseMethods(ABC):
                 totals.add(page)
         return totals.finish()
 
-    async def _pages(self, plan: Plan[T]) -> AsyncGenerator[T, None]:
+    async def _pages(self, plan: Plan[T]) -> AsyncGenerator[T]:
         """Run `plan`, a generator that yields both requests and pages of results. Each request is sent, and its
         response or error goes back into `plan`. Each page is yielded."""
         try:

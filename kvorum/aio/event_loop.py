@@ -11,17 +11,14 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from kvorum._connections.transport import FORKED, AnyChannel, AnyConnection, Transport
 from kvorum.keys import Keyring
 
 __all__: list[str] = []
 
-C = TypeVar("C", bound=AnyConnection)
 
-
-class ChannelDriver(Generic[C]):
+class ChannelDriver[C: AnyConnection]:
     """Pumps a channel's transport when a socket is readable, when the channel's tick() is due, or after schedule().
 
     Args:

@@ -374,7 +374,7 @@ class Archive:
                 self.check_snapshot(snapshot)  # a damaged header looks like a wrong key
             raise
 
-    def _checked(self, snapshot: Snapshot, progress: Callable[[int, int], None] | None) -> Generator[bytes, None, None]:
+    def _checked(self, snapshot: Snapshot, progress: Callable[[int, int], None] | None) -> Generator[bytes]:
         """Yield the stored chunks of a snapshot file. Raises DamagedPiece if the file is missing or, after the last
         chunk, if its size or checksum is wrong."""
         checksum = hashlib.sha256()
@@ -399,7 +399,7 @@ class Archive:
         """The checked content of a segment, still encrypted. Raises DamagedPiece."""
         return layout.decode_segment(segment, self._read(segment.name, segment.size))
 
-    def changes(self, chain: Chain) -> Generator[pb.Change, None, None]:
+    def changes(self, chain: Chain) -> Generator[pb.Change]:
         """Yield each change after the chain's snapshot once, in order, up to the end of the chain.
 
         Raises:
@@ -433,7 +433,7 @@ class Archive:
         if chain.broken is not None:
             raise chain.broken
 
-    def _downloads(self, chain: Chain) -> Generator[tuple[Segment, Future[SegmentBody]], None, None]:
+    def _downloads(self, chain: Chain) -> Generator[tuple[Segment, Future[SegmentBody]]]:
         """Yield each candidate segment of the chain with its download. Up to READ_AHEAD_SEGMENTS run in advance."""
         start = chain.snapshot.point.position
         ahead: deque[tuple[Segment, Future[SegmentBody]]] = deque()

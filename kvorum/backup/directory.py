@@ -95,13 +95,13 @@ class DirectoryStore(Store):
             raise ObjectExists(f"{self._describe(name)} exists already")
         return size
 
-    def get(self, name: str) -> Generator[bytes, None, None]:
+    def get(self, name: str) -> Generator[bytes]:
         check_name(name)
         with self._errors("read", name):
             try:
                 with (self._root / name).open("rb") as file:
                     yield from chunks_of(file)
-            except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+            except FileNotFoundError, NotADirectoryError, IsADirectoryError:
                 self._check_root()
                 raise ObjectMissing(f"{self._describe(name)} does not exist") from None
 
@@ -204,7 +204,7 @@ class DirectoryStore(Store):
         while True:
             try:
                 batch = _first_entries(self._root / folder, start, count)
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 self._check_root()
                 return
             yield from (entry for entry in batch if is_name(entry.removesuffix("/")))

@@ -71,7 +71,7 @@ def load_identities(paths: Iterable[str | Path]) -> Identities:
     return [identity for path in paths for identity in _read_identities(str(path))]
 
 
-def encrypt(data: bytes | Iterable[bytes], recipients: Recipients) -> Generator[bytes, None, None]:
+def encrypt(data: bytes | Iterable[bytes], recipients: Recipients) -> Generator[bytes]:
     """Encrypt `data` so that each of the recipients can decrypt it. An exception of `data` propagates."""
     if not recipients:
         raise EncryptionError("encryption needs at least one recipient")
@@ -81,7 +81,7 @@ def encrypt(data: bytes | Iterable[bytes], recipients: Recipients) -> Generator[
         raise EncryptionError(f"cannot encrypt: {failure}") from failure
 
 
-def decrypt(data: bytes | Iterable[bytes], identities: Identities) -> Generator[bytes, None, None]:
+def decrypt(data: bytes | Iterable[bytes], identities: Identities) -> Generator[bytes]:
     """Decrypt `data`. Every chunk is authentic, but only the end of the iteration proves that none is missing.
 
     Raises WrongIdentity or DamagedCiphertext. An exception of `data` propagates.

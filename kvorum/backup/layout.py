@@ -372,7 +372,7 @@ def _unseal(name: str, data: bytes) -> dict[str, Any]:
 def _fields(name: str, data: bytes) -> dict[str, Any]:
     try:
         fields = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if not isinstance(fields, dict):
         raise DamagedPiece(name, "is truncated or altered: it is not a JSON object")

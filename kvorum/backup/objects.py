@@ -64,7 +64,7 @@ class Store(ABC):
         """
 
     @abstractmethod
-    def get(self, name: str) -> Generator[bytes, None, None]:
+    def get(self, name: str) -> Generator[bytes]:
         """The object's content. ObjectMissing and other errors are raised during the iteration."""
 
     @abstractmethod

@@ -23,7 +23,6 @@ import functools
 from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import TypeVar
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged
@@ -40,7 +39,6 @@ from kvorum.backup.targets import Unavailable as Unavailable
 from kvorum.backup.targets import Uncertain as Uncertain
 from kvorum.backup.targets import show_time as show_time
 
-T = TypeVar("T")
 Bar = Callable[[], AbstractContextManager[Callable[[int, int], None] | None]]
 Warn = Callable[[str], None]
 
@@ -123,7 +121,7 @@ class Reading:
             except Damaged as damage:
                 raise BadSnapshot(f"{self.chain.snapshot.name} is damaged: {damage}") from damage
 
-    def changes(self) -> Generator[pb.Change, None, None]:
+    def changes(self) -> Generator[pb.Change]:
         """Yield the changes from the snapshot to the target, without time marks, and advance `point` and `time`.
 
         Raises DamagedPiece if damage precedes the target. Raises Outside if the chain ends before the target, or if the
@@ -223,7 +221,7 @@ def choose(archive: Archive, target: Target, warn: Warn) -> History:
     return choice.make(archive, archive.catalogue(), target, warn).history
 
 
-def read(archive: Archive, target: Target, consume: Callable[[Reading], T], warn: Warn) -> T:
+def read[T](archive: Archive, target: Target, consume: Callable[[Reading], T], warn: Warn) -> T:
     """Call `consume` with a Reading of the target, and return its result. If the snapshot turns out to be unusable, or
     retention removes the chain, the exception passes through `consume`, which is called again with another chain.
 
@@ -243,7 +241,7 @@ def read(archive: Archive, target: Target, consume: Callable[[Reading], T], warn
     return _read(archive, archive.catalogue(), target, consume, warn)
 
 
-def _read(archive: Archive, catalogue: Catalogue, target: Target, consume: Callable[[Reading], T], warn: Warn) -> T:
+def _read[T](archive: Archive, catalogue: Catalogue, target: Target, consume: Callable[[Reading], T], warn: Warn) -> T:
     """Read the target from the newest chain in `catalogue` that covers it, and return the result of `consume`.
 
     If a chain's snapshot is damaged, or was taken after the target, the next older chain is tried. After a success,

@@ -86,7 +86,7 @@ class S3Store(Store):
             return self._put_whole(name, label, replace, io.BytesIO(part))
         return self._upload(name, label, replace, part, source)
 
-    def get(self, name: str) -> Generator[bytes, None, None]:
+    def get(self, name: str) -> Generator[bytes]:
         """Yield the object's content. An interrupted download is resumed, unless the object was replaced."""
         check_name(name)
         version = None

@@ -149,7 +149,7 @@ class S3Client:
         try:
             client = self._client(slow=is_large and self._is_slow)
             response = dict(getattr(client, operation)(Bucket=self._bucket, **arguments))
-        except (exceptions.ClientError, exceptions.ReadTimeoutError):
+        except exceptions.ClientError, exceptions.ReadTimeoutError:
             self._is_server = True
             raise
         finally:

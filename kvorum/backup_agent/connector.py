@@ -60,7 +60,7 @@ class Connector:
             client = stack.enter_context(self._open(endpoints, self.dial_seconds))
             try:
                 self.await_login(client)
-            except (errors.Unreachable, errors.DeadlineExceeded):
+            except errors.Unreachable, errors.DeadlineExceeded:
                 self._slowness = min(2 * self._slowness, SLOWNESS_MAX)
                 raise
             stack.pop_all()

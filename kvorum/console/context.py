@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, quote, urlencode
 
 from flask import abort, current_app, g, request, url_for
@@ -13,8 +13,6 @@ from kvorum.console.sampler import Sampler
 from kvorum.console.throttle import Throttle
 from kvorum.sync.client import Client
 from kvorum.undo.selection import Selection
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -67,7 +65,7 @@ def epoch() -> Epoch:
     return found
 
 
-def throttled(name: Hashable, read: Callable[[Callable[[], None]], T], seconds: float) -> T | None:
+def throttled[T](name: Hashable, read: Callable[[Callable[[], None]], T], seconds: float) -> T | None:
     """Run an expensive `read` in the background if it is due, wait up to `seconds`, and return the latest result under
     `name`, or None until there is one (Throttle.get). The result's age goes into `g.age`, for the page's template.
 

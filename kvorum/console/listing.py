@@ -84,7 +84,7 @@ class Lister:
         folders = [name for name in names if b"/" in name[len(prefix) :]]
         keys = [name for name in names if b"/" not in name[len(prefix) :]]
         total, *counts = [None] * (1 + len(folders)) if revision else self._counts([prefix, *folders])
-        rows: list[Folder | Key] = [*map(Folder, folders, counts), *self._keys(keys, revision)]
+        rows: list[Folder | Key] = [*map(Folder, folders, counts, strict=True), *self._keys(keys, revision)]
         return Page(rows, total, following, partial)
 
     def _names(self, prefix: bytes, first: bytes) -> tuple[list[bytes], bool]:

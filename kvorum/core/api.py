@@ -11,7 +11,7 @@ any error of kvorum.errors.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Generic, Literal, NamedTuple, Protocol, TypeVar, Unpack, cast, overload
+from typing import Literal, NamedTuple, Protocol, TypeVar, Unpack, cast, overload
 
 from google.protobuf.message import DecodeError
 
@@ -75,7 +75,6 @@ __all__ = [
     "update_member",
 ]
 
-T = TypeVar("T")
 Existed_co = TypeVar("Existed_co", covariant=True)
 Response_co = TypeVar("Response_co", covariant=True)
 
@@ -85,7 +84,7 @@ _DELETE = Method.DELETE_RANGE
 _TXN = Method.TXN
 
 
-class Request(NamedTuple, Generic[T]):
+class Request[T](NamedTuple):
     """An encoded request and the function that decodes its response. An idempotent request may be executed twice."""
 
     method: int
@@ -101,7 +100,7 @@ class Options(RangeOptions, total=False):
     timeout: float | None
 
 
-def read(request: Request[T], reply: bytes) -> T:
+def read[T](request: Request[T], reply: bytes) -> T:
     """Decode the response to a request.
 
     Raises:
@@ -114,7 +113,7 @@ def read(request: Request[T], reply: bytes) -> T:
         raise Ambiguous(f"kvorum: the response is not a valid {name}", Code.INTERNAL) from None
 
 
-def _range(key: Key, end: Key | None, options: Options, read: Callable[[bytes], T]) -> Request[T]:
+def _range[T](key: Key, end: Key | None, options: Options, read: Callable[[bytes], T]) -> Request[T]:
     timeout = options.pop("timeout", None)
     request = txn.range_request(key, end, **cast(RangeOptions, options))
     return Request(_RANGE, request.SerializeToString(), read, True, timeout)

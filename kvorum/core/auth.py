@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Callable
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -42,15 +41,12 @@ __all__ = [
     "revoke_role",
 ]
 
-M = TypeVar("M", bound=Message)
-T = TypeVar("T")
 
-
-def _write(method: Method, request: Message, answer: type[M], timeout: float | None) -> Request[M]:
+def _write[M: Message](method: Method, request: Message, answer: type[M], timeout: float | None) -> Request[M]:
     return Request(method, request.SerializeToString(), answer.FromString, False, timeout)
 
 
-def _read(method: Method, request: Message, read: Callable[[bytes], T], timeout: float | None) -> Request[T]:
+def _read[T](method: Method, request: Message, read: Callable[[bytes], T], timeout: float | None) -> Request[T]:
     return Request(method, request.SerializeToString(), read, True, timeout)
 
 

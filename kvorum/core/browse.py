@@ -20,8 +20,7 @@ from kvorum.wire import Method
 __all__ = ["DiskUsage", "History", "Usage", "Version"]
 
 T = TypeVar("T")
-Page = TypeVar("Page", pb.ListResponse, pb.UsageResponse)
-Plan = Generator[Request[Any] | T, Any, None]
+Plan = Generator[Request[Any] | T, Any]
 
 VERSIONS = 100
 """The default limit on the versions that history() returns."""
@@ -104,7 +103,7 @@ def history_pages(key: Key, revision: int, limit: int, timeout: float | None) ->
             else []
         )
         more = bool(page.next_revision) or len(events) < len(page.events)
-        yield History(list(map(version_of, events, times)), more, page.compact_revision)
+        yield History(list(map(version_of, events, times, strict=True)), more, page.compact_revision)
         # `request.limit` is the number of versions that are still wanted, or 0 for all.
         if not more or len(events) == request.limit:
             return
@@ -141,7 +140,7 @@ def _separator(separator: Key) -> bytes:
     return to_bytes(separator)
 
 
-def _level(
+def _level[Page: (pb.ListResponse, pb.UsageResponse)](
     method: Method,
     request: pb.ListRequest | pb.UsageRequest,
     read: Callable[[bytes], Page],

@@ -543,7 +543,7 @@ class Channel:
                 else:
                     self._other_reply(connection, id, status, batch[offset:end], now)
                 offset = end
-        except (struct.error, DecodeError):
+        except struct.error, DecodeError:
             self.lost(connection, now, "sent something that is not a batch of replies")
             return
         self._session.acknowledgement()  # frees the finished writes

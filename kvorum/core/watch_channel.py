@@ -460,7 +460,7 @@ class WatchChannel:
                 else:
                     raise struct.error
                 offset = end
-        except (struct.error, DecodeError):
+        except struct.error, DecodeError:
             self.lost(connection, now, "sent something that is not a watch response")
             return
         self._set_wake()

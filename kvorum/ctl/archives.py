@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -20,7 +20,6 @@ from kvorum.undo.backups import ArchiveBackup
 if TYPE_CHECKING:
     from kvorum.sync.client import Client
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 _OPTIONS = (
     click.option(
@@ -43,7 +42,7 @@ _OPTIONS = (
 )
 
 
-def options(command: F) -> F:
+def options[F: Callable[..., Any]](command: F) -> F:
     """Add the flags --archive, --age-identity and --history to a command."""
     for option in reversed(_OPTIONS):
         command = option(command)

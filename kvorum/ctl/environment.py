@@ -55,7 +55,7 @@ def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
     try:
         with open(path, encoding="utf-8-sig") as file:
             words = shlex.split(file.read(), comments=True)
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return {}
     except (OSError, ValueError) as error:
         raise Failure(Exit.BAD_ARGS, f"cannot read {path}: {error}") from None

@@ -71,6 +71,6 @@ def _serves(client: Client, timeout: float) -> bool:
         raise
     except errors.Refused:  # the user has no permission for Status; every member would refuse it
         return True
-    except (errors.Unavailable, errors.Ambiguous):
+    except errors.Unavailable, errors.Ambiguous:
         return False
     return bool(status.leader) and not status.isLearner

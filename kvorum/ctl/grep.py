@@ -73,7 +73,7 @@ def grep(
         raise click.exceptions.Exit(NO_MATCH)
 
 
-def _with_progress(search: Search) -> Generator[list[Match], None, None]:
+def _with_progress(search: Search) -> Generator[list[Match]]:
     """Yield the search's non-empty lists of matches. Meanwhile, a terminal shows how many keys have been searched."""
     status = progress.StatusLine(sys.stderr) if sys.stderr.isatty() else None
     try:

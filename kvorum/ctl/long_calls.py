@@ -10,7 +10,6 @@ attempt in progress gets more time.
 from __future__ import annotations
 
 from time import monotonic
-from typing import TypeVar
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -21,12 +20,10 @@ from kvorum.ctl.options import Settings
 from kvorum.sync.client import Client
 from kvorum.wire import Method
 
-T = TypeVar("T")
-
 PROBE_SECONDS = 0.5
 
 
-def call(settings: Settings, client: Client, request: api.Request[T], label: str) -> T:
+def call[T](settings: Settings, client: Client, request: api.Request[T], label: str) -> T:
     """Send a request that may take long, and return its response. Meanwhile a terminal shows `label` and a clock."""
     with progress.clock(label):
         if settings.has_command_timeout:

@@ -247,7 +247,7 @@ def _remove(client: Client, id: int) -> None:
     while id in {one.id for one in client.members}:
         try:
             client.remove_member(id)
-        except (errors.NotEnoughStarted, errors.Unavailable, errors.Ambiguous):
+        except errors.NotEnoughStarted, errors.Unavailable, errors.Ambiguous:
             if time.monotonic() > deadline:
                 raise
             time.sleep(0.5)
@@ -262,7 +262,7 @@ def _await_caught_up(settings: Settings, client: Client, id: int) -> None:
             show(applied, newest)
             try:
                 client.promote_member(id)
-            except (errors.LearnerNotReady, errors.NotEnoughStarted, errors.Unavailable, errors.Ambiguous):
+            except errors.LearnerNotReady, errors.NotEnoughStarted, errors.Unavailable, errors.Ambiguous:
                 time.sleep(0.5)
             except errors.MemberNotLearner:  # an earlier attempt has succeeded
                 return

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -34,8 +34,6 @@ from kvorum.ctl.printer import FORMATS, Printer
 from kvorum.ctl.protocols import Protocols
 from kvorum.keys import Keyring
 from kvorum.sync.client import Client
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _SERVER_COMMANDS = {("snapshot", "restore"), ("backup", "restore")}
 _FLAGS_GIVEN = "the global flags on the command line"
@@ -446,7 +444,7 @@ def warn_if_given(*names: str, reason: str) -> None:
             warn(f"{param.opts[0]} has no effect {reason}")
 
 
-def with_settings(function: F) -> F:
+def with_settings[F: Callable[..., Any]](function: F) -> F:
     """Decorate a command's function, so that it gets the Settings as its first argument."""
 
     def run(*args: Any, **kwargs: Any) -> Any:

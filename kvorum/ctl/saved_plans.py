@@ -59,7 +59,7 @@ def report_revert(revert: Plan, reverted: Revisions) -> None:
                     f"the unfinished undo would write {count} of these keys again. Its plan holds values, so unless "
                     f"you want to repeat it, delete {path.resolve()}"
                 )
-        except (InUse, FileNotFoundError):
+        except InUse, FileNotFoundError:
             pass  # that undo is running (it may be `revert` itself), or has ended
         except (errors.KvorumError, OSError) as error:
             warn(f"if you resume the undo in {path}, it may take these writes for another client's: {error}")

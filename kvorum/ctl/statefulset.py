@@ -115,6 +115,6 @@ def _ask(address: str, port: int, seconds: float) -> Report | None:
         with closing(http.client.HTTPConnection(address, port, timeout=seconds)) as connection:
             connection.request("GET", "/metrics")
             page = connection.getresponse().read().decode(errors="replace")
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
     return release_check.parse(page)

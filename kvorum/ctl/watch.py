@@ -12,7 +12,7 @@ import os
 import select
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import click
 
@@ -27,8 +27,6 @@ from kvorum.ctl.parameter_types import Bytes, Revision
 from kvorum.ctl.printer import Printer
 from kvorum.results import PutEvent, WatchResponse
 from kvorum.sync.client import Client
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 EMPTY_RANGE = "mvcc: watcher range is empty"
 EXCLUSIVE = "`range_end` and `--prefix` are mutually exclusive"
@@ -53,7 +51,7 @@ class _Line(WatchCommand):
         self.params = [param for param in self.params if param.expose_value]
 
 
-def _watch_options(function: F) -> F:
+def _watch_options[F: Callable[..., Any]](function: F) -> F:
     """Add the flags and arguments of `watch` to a command."""
     for decorate in (
         click.option("--progress-notify", is_flag=True, help="Also print progress notifications."),

@@ -68,6 +68,8 @@ def _without_stray_tabs(text: str) -> str:
     lines = emptied.split("\n")
     for token in yaml.scan(emptied, _LOADER):
         if isinstance(token, yaml.ScalarToken) and token.style in ("|", ">"):
+            assert token.start_mark is not None
+            assert token.end_mark is not None
             block = range(token.start_mark.line + 1, token.end_mark.line)
             # The block's own indentation, which YAML strips. A tab after that many spaces is content.
             width = _indentation("\n".join(lines[index] for index in block)) - _indentation(token.value)

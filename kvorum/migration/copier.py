@@ -101,7 +101,7 @@ class Position(NamedTuple):
             fields = json.loads(text)
             next = None if fields["next"] is None else fields["next"].encode("latin-1")
             found = cls(**fields | {"cluster": int(fields["cluster"], 16), "next": next})
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        except ValueError, KeyError, TypeError, AttributeError, RecursionError:
             found = None
         if found is None or not found._is_sound():
             raise Stop(
@@ -255,7 +255,7 @@ class Copier:
             self._follow(wait if self.position.next is None else 0)
             if self.position.next is not None:
                 self._copy(self.position.next)
-        except (errors.Compacted, errors.LeaseNotFound):
+        except errors.Compacted, errors.LeaseNotFound:
             # The source has compacted changes that are needed, or the target has lost a lease and its keys.
             self._start_over()
 

@@ -91,7 +91,7 @@ def _serves_grpc_at(url: Url, address: str, seconds: float) -> bool:
                 first_header = reader.read(_FRAME_HEADER_BYTES)
             except ssl.SSLCertVerificationError:
                 raise
-            except (ConnectionError, ssl.SSLError):
+            except ConnectionError, ssl.SSLError:
                 return False
             # An HTTP/2 server begins with a SETTINGS frame. Byte 3 is the frame's type, and byte 0 the highest byte of
             # its length, which is 0 below 64 KiB.

@@ -323,6 +323,6 @@ def _refusal(status: int, body: bytes) -> KvorumError:
         value = json.loads(body)
         found = value["error"] if isinstance(value.get("error"), dict) else value
         return errors.from_wire(found.get("grpc_code", found.get("code")), found["message"])
-    except (ValueError, KeyError, AttributeError):  # it doesn't come from etcd's API
+    except ValueError, KeyError, AttributeError:  # it doesn't come from etcd's API
         kind = errors.Unavailable if status >= 500 else errors.Refused
         return kind(f"HTTP status {status}: {body[:200].decode('utf-8', 'replace').strip()}")

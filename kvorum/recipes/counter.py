@@ -59,7 +59,7 @@ class BaseCounter:
         until = yield CallDeadline(monotonic())
         try:
             changes = yield WatchOnce(self._key, until, {"start_revision": revision + 1})
-        except (KvorumError, ClientClosed):
+        except KvorumError, ClientClosed:
             return True
         return changes is None or not changes.events or changes.events[0].value == b"%d" % number
 

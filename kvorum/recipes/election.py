@@ -204,7 +204,7 @@ class Election(BaseElection):
         return self._client.call(self._look())
 
     @generator_function
-    def observe(self) -> Generator[Leader, None, None]:
+    def observe(self) -> Generator[Leader]:
         """Yield the current leader, then every new leader and every new value that a leader proclaims. Never ends.
 
         A leader that resigns before it was read may be left out. The iterator can be read on after an exception.
@@ -212,7 +212,7 @@ class Election(BaseElection):
         return GuardedGenerator(partial(self._observe, Observed(), leader_in), restarts=True)
 
     @generator_function
-    def observe_response(self) -> Generator[pb.RangeResponse, None, None]:
+    def observe_response(self) -> Generator[pb.RangeResponse]:
         """Yield the same leaders and values as observe(), each as a RangeResponse with one key."""
         return GuardedGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)
 

@@ -327,7 +327,7 @@ class QueueEntry:
             elif self.revision:
                 yield from Write(self._delete(b"", WITHDRAW_SECONDS)).resolve()
                 self._removed = True
-        except (KvorumError, ClientClosed):
+        except KvorumError, ClientClosed:
             pass  # abandon() leaves the removal to the lease renewer
         self.abandon()
 

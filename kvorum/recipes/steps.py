@@ -160,7 +160,7 @@ def is_outage(error: KvorumError) -> bool:
     return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 
-def run(client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = None) -> T:
+def run[T](client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = None) -> T:
     """Run a recipe in this thread, and return its result. Calls `undo` before it raises."""
     try:
         return _run(client, steps)
@@ -170,7 +170,7 @@ def run(client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = N
         raise
 
 
-def _run(client: SyncClient, steps: Steps[T]) -> T:
+def _run[T](client: SyncClient, steps: Steps[T]) -> T:
     """Perform each step that the recipe yields, send it the result or the error, and return the recipe's result."""
     resume = steps.send
     outcome = None

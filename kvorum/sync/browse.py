@@ -18,7 +18,7 @@ __all__: list[str] = []
 T = TypeVar("T")
 
 
-def pages(call: Callable[[Request[Any]], Any], plan: Plan[T]) -> Iterator[T]:
+def pages[T](call: Callable[[Request[Any]], Any], plan: Plan[T]) -> Iterator[T]:
     """Send the plan's requests with `call`, and yield its pages.
 
     A plan is a generator that yields both requests and pages of results. It is sent each request's response or error.

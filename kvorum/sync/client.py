@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing, contextmanager
 from random import Random
 from time import monotonic
-from typing import IO, TYPE_CHECKING, Concatenate, ParamSpec, Protocol, Self, TypeVar, Unpack, cast
+from typing import IO, TYPE_CHECKING, Concatenate, Protocol, Self, TypeVar, Unpack, cast
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
@@ -50,9 +50,7 @@ if TYPE_CHECKING:
 
 __all__ = ["SUBMITTED_MAX", "Client", "client"]
 
-P = ParamSpec("P")
 T = TypeVar("T")
-C = TypeVar("C", bound="_AnyClient")
 
 CANCEL_SECONDS = 0.2
 """How long a failed snapshot() waits for the node to confirm that it has stopped."""
@@ -60,7 +58,7 @@ SUBMITTED_MAX = 100_000
 """The maximum number of unfinished calls. Beyond it, submit() raises Unavailable."""
 
 
-def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], T]:
+def _method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], T]:
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self.call(build(*args, **kwargs))
 
@@ -68,22 +66,22 @@ def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], 
     return method
 
 
-def _stream_method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], Generator[T, None, None]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+def _stream_method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], Generator[T]]:
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T]:
         return self.read_stream(build(*args, **kwargs))
 
     api.describe(method, build, "Generator[{}, None, None]")
     return method
 
 
-def _pair_stream_method(
+def _pair_stream_method[**P](
     build: Callable[P, Request[pb.RangeResponse]],
-) -> Callable[Concatenate[Client, P], Generator[tuple[bytes, KVMetadata], None, None]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[tuple[bytes, KVMetadata], None, None]:
+) -> Callable[Concatenate[Client, P], Generator[tuple[bytes, KVMetadata]]]:
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[tuple[bytes, KVMetadata]]:
         return pairs(self.read_stream(build(*args, **kwargs)))
 
     @guarded
-    def pairs(parts: Iterator[pb.RangeResponse]) -> Generator[tuple[bytes, KVMetadata], None, None]:
+    def pairs(parts: Iterator[pb.RangeResponse]) -> Generator[tuple[bytes, KVMetadata]]:
         for part in parts:
             yield from results.pairs(part)
 
@@ -564,7 +562,7 @@ class _AnyClient(Protocol):
     _keys: Keyring
 
 
-def second_client(
+def second_client[C: "_AnyClient"](
     kind: Callable[..., C], channel: Channel, keys: Keyring, discover: bool, user: str | None, password: str | None
 ) -> Callable[[], C]:
     """Return a function that creates another client of the class `kind`, for lease renewals or a snapshot.

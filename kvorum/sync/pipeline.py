@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
+from typing import Any, Concatenate, TypeVar, cast
 
 from kvorum import _deprecation
 from kvorum import etcd_pb2 as pb
@@ -25,14 +25,13 @@ from kvorum.core.interfaces import SyncClient
 
 __all__ = ["WINDOW", "Pending", "Pipeline"]
 
-P = ParamSpec("P")
 T = TypeVar("T")
 
 WINDOW = 4096
 """The most calls that a pipeline has in flight. Beyond that, it waits for a response before it queues another."""
 
 
-def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Pipeline, P], Pending[T]]:
+def _method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Pipeline, P], Pending[T]]:
     def method(self: Pipeline, /, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
         return self.call(build(*args, **kwargs))
 
@@ -40,7 +39,7 @@ def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Pipeline, P]
     return method
 
 
-class Pending(Generic[T]):
+class Pending[T]:
     """The future result of a pipelined call."""
 
     __slots__ = ("_call", "_client", "_request", "checked")

@@ -27,7 +27,7 @@ def download(
     timeout: float,
     *,
     is_shared: bool = False,
-) -> Generator[bytes, None, None]:
+) -> Generator[bytes]:
     """Yield the chunks of a snapshot. A chunk can be empty.
 
     `exchange` sends one request and waits for its response. Requests for later chunks are submitted ahead to `engine`,

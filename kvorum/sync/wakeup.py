@@ -14,14 +14,12 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from time import monotonic
-from typing import Generic, TypeVar
 
 from kvorum import _waiting
 from kvorum._waiting import Wakeup
 
 __all__: list[str] = []
 
-T = TypeVar("T")
 _WAIT_SECONDS_MAX = 86_400.0  # poll() takes at most 2**31 ms
 
 
@@ -81,7 +79,7 @@ class Bell:
         self._lock.acquire(timeout=_waiting.next_block(seconds))
 
 
-class Mailbox(Generic[T]):
+class Mailbox[T]:
     """A queue between threads. queue.SimpleQueue would block all of eventlet's threads, and queue.Queue would deadlock
     in a signal handler."""
 

@@ -45,7 +45,7 @@ async def plan_undo(client: AsyncClient, prefix: Key, **options: Unpack[UndoOpti
 
 
 @guarded_async
-async def differences(client: AsyncClient, diff: Diff) -> AsyncGenerator[Difference, None]:
+async def differences(client: AsyncClient, diff: Diff) -> AsyncGenerator[Difference]:
     while page := await run(client, diff.page()):
         for difference in page:
             yield difference

@@ -166,7 +166,7 @@ class Applier:
                 raise UndoError(f"cannot write {name(batch[0].key)}: {error.text}") from error
             self._limits = self._limits._replace(operations=len(batch) // 2)  # this member has lower limits
             return False
-        except (errors.Refused, errors.Unavailable):  # this attempt had no effect, but an earlier one may have had
+        except errors.Refused, errors.Unavailable:  # this attempt had no effect, but an earlier one may have had
             if not repeated:
                 file.update(pending=None)
             raise
@@ -326,7 +326,7 @@ class Applier:
             before = yield api.get_range_response(start, end, revision=revision - 1, count_only=True)
             after = yield api.get_range_response(start, end, revision=revision, count_only=True)
             return before.count - after.count == len(batch) and (yield from self._written_at(batch, revision))
-        except (errors.Compacted, errors.PermissionDenied):
+        except errors.Compacted, errors.PermissionDenied:
             return False
 
     def _revision_of(self, batch: list[Row]) -> Steps[int]:

@@ -170,7 +170,7 @@ def live_history() -> Steps[bytes]:
     """
     try:
         response: pb.ChangesResponse = yield changes.changes()
-    except (errors.PermissionDenied, errors.ChangesUnsupported):
+    except errors.PermissionDenied, errors.ChangesUnsupported:
         return b""
     except errors.Refused as error:
         if error.code != errors.Code.UNIMPLEMENTED:

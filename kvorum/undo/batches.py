@@ -114,7 +114,7 @@ def operations_max(key: bytes, wanted: int) -> Steps[int]:
         try:
             yield api.transaction(failure=[txn.get(key)] * size)
             fits = size
-        except (errors.TooManyOps, errors.RequestTooLarge):
+        except errors.TooManyOps, errors.RequestTooLarge:
             too_many = size
         # Double the size until one is refused, and then bisect.
         size = min(2 * fits, wanted) if too_many > wanted else (fits + too_many) // 2
@@ -132,7 +132,7 @@ def accepts(key: bytes, size: int) -> Steps[bool]:
         yield api.transaction(failure=[txn.delete(key.ljust(size - framing, b"\0"))])
     except errors.RequestTooLarge:
         return False
-    except (errors.PermissionDenied, errors.NoSpace):  # etcd has checked the size first
+    except errors.PermissionDenied, errors.NoSpace:  # etcd has checked the size first
         return True
     return True
 

@@ -138,7 +138,7 @@ class ImportPlan(Plan):
             while rows := list(islice(absent, _PAGE_KEYS)):
                 earlier = yield from look_up([row.key for row in rows], revision, keys_only=True)
                 changed += [row for row, kv in zip(rows, earlier, strict=True) if kv is not None]
-        except (errors.Compacted, errors.FutureRevision):
+        except errors.Compacted, errors.FutureRevision:
             planning.warn(f"the cluster no longer has revision {revision}, so keys deleted since can be created again")
         self._file.update(row._replace(action="conflict") for row in changed)
         yield from self._check_transactions(check_writes=False)

@@ -61,7 +61,7 @@ class Ends:
             self._position = position
         except errors.ChangesDropped:  # the ends up to now cannot be read any more, but later ones can
             self._position = now
-        except (errors.PermissionDenied, errors.ChangesUnsupported):
+        except errors.PermissionDenied, errors.ChangesUnsupported:
             self._available = False
         except errors.Refused as error:
             if error.code != errors.Code.UNIMPLEMENTED:

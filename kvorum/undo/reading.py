@@ -52,7 +52,7 @@ class Stream:
             self._parts = None  # any exception ends the stream
             try:
                 part: pb.RangeResponse | None = yield parts
-            except (errors.Unavailable, errors.Ambiguous):
+            except errors.Unavailable, errors.Ambiguous:
                 if reopened:  # a new stream has failed before its first part
                     raise
                 continue
@@ -76,7 +76,7 @@ def look_up(keys: Sequence[bytes], revision: int, *, keys_only: bool = False) ->
         request = api.transaction(success=[txn.get(key, keys_only=keys_only, revision=revision) for key in some])
         try:
             response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
-        except (errors.TooManyOps, errors.RequestTooLarge, errors.ReturnsTooMuch):
+        except errors.TooManyOps, errors.RequestTooLarge, errors.ReturnsTooMuch:
             if len(some) == 1:
                 raise
             count = len(some) // 2

@@ -80,7 +80,7 @@ def processes() -> Processes:
     for pid in filter(str.isdigit, os.listdir("/proc")):
         try:
             found[int(pid)] = parse_stat(Path("/proc", pid, "stat").read_text(errors="replace"))
-        except (FileNotFoundError, ProcessLookupError, PermissionError):
+        except FileNotFoundError, ProcessLookupError, PermissionError:
             continue  # It has ended, or is hidden.
     return found
 

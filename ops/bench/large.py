@@ -102,7 +102,7 @@ class Trial:
         """Run a step. If it fails, print the cause and return its name."""
         try:
             step()
-        except (RuntimeError, OSError, grpc.RpcError, subprocess.TimeoutExpired):
+        except RuntimeError, OSError, grpc.RpcError, subprocess.TimeoutExpired:
             traceback.print_exc(file=sys.stdout)
             self._cluster.print_logs()
             return [step.__name__]

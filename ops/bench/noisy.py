@@ -154,7 +154,7 @@ def _at_rest(cluster: Cluster) -> bool:
         cluster.wait_quiet(REST_SECONDS_MAX)
         for member in cluster.members:
             member.get(b"any", TIMEOUT_SECONDS)
-    except (RuntimeError, grpc.RpcError):
+    except RuntimeError, grpc.RpcError:
         return False
     return True
 

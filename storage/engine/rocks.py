@@ -51,7 +51,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, WriteOptions
 
@@ -72,8 +72,6 @@ from storage.engine.value_cache import ValueCache
 from storage.sizes.disk import COMPACTION_BYTES
 from storage.sizes.measuring import disk_sizes
 from storage.sizes.memory import SIZES
-
-T = TypeVar("T")
 
 READAHEAD_BYTES = 256 << 10
 BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(32 << 20)}
@@ -535,7 +533,7 @@ class RocksEngine:
                     self._pinned.close()
 
 
-def _translated(act: Callable[[], T]) -> T:
+def _translated[T](act: Callable[[], T]) -> T:
     """Call `act`, and raise a typed error in place of the bare Exception that rocksdict raises."""
     try:
         return act()
@@ -543,7 +541,7 @@ def _translated(act: Callable[[], T]) -> T:
         raise translated(error) from error
 
 
-def _opened(path: Path, act: Callable[[], T]) -> T:
+def _opened[T](path: Path, act: Callable[[], T]) -> T:
     """Call `act`, which opens the store at `path`, and raise typed errors. Damage outside a table is attributed to
     CURRENT or MANIFEST, because RocksDB does not always name these files."""
     try:

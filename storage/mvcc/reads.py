@@ -115,7 +115,7 @@ class PageCounts:
         self._known[start, end, revision] = count
 
 
-def run_steps(steps: Steps[T]) -> T:
+def run_steps[T](steps: Steps[T]) -> T:
     """Run all steps at once."""
     while True:
         try:

@@ -54,7 +54,7 @@ def read_note(store: Path) -> Note | None:
     try:
         flushed, members = json.loads((store / "NOTE").read_bytes())
         return Note(int(flushed), int(members))
-    except (FileNotFoundError, ValueError, TypeError):
+    except FileNotFoundError, ValueError, TypeError:
         return None
 
 

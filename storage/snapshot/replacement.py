@@ -197,7 +197,7 @@ def ready(store: Path) -> Contents | None:
     try:
         index, term, row = json.loads((auxiliary(store, "ready") / "CONTENTS").read_text())
         return Contents(index, term, bytes.fromhex(row))
-    except (FileNotFoundError, ValueError, TypeError):
+    except FileNotFoundError, ValueError, TypeError:
         return None
 
 

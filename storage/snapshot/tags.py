@@ -27,7 +27,7 @@ class Tags:
         try:
             records = json.loads((store / "ORIGINS").read_bytes())
             self._origins = {(name, own): str(original) for name, (own, original) in records.items()}
-        except (FileNotFoundError, ValueError, TypeError, AttributeError):
+        except FileNotFoundError, ValueError, TypeError, AttributeError:
             self._origins = {}
 
     def of(self, name: str, fd: int) -> str:

@@ -24,7 +24,7 @@ from __future__ import annotations
 import base64
 import hmac
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
@@ -192,10 +192,7 @@ def with_secret(auth: Auth, request: pb.ClusterSecret, batch: Batch) -> Auth:
     return auth._replace(secret=request.secret)
 
 
-Row = TypeVar("Row", pb.User, pb.Role)
-
-
-def _written(
+def _written[Row: (pb.User, pb.Role)](
     batch: Batch, start: bytes, rows: Mapping[str, Row], changes: Mapping[str, Row | None]
 ) -> Mapping[str, Row]:
     """Add the writes for `changes` to `batch`, under the key prefix `start`. A change of None deletes its row.

@@ -148,7 +148,7 @@ class MemoryStore(Store):
         self._interrupt()
         return len(content)
 
-    def get(self, name: str) -> Generator[bytes, None, None]:
+    def get(self, name: str) -> Generator[bytes]:
         self._interrupt()
         if name not in self._objects:
             raise ObjectMissing(name)

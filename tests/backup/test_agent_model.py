@@ -91,7 +91,7 @@ class World:
         self.busy.append((who, task))
         try:
             self.tasks[who][task]()
-        except (StoreUnavailable, errors.Unavailable, errors.HistoryChanged):
+        except StoreUnavailable, errors.Unavailable, errors.HistoryChanged:
             self.seen["failed"] += 1
         except Killed:
             self.seen[f"killed in {task}"] += 1

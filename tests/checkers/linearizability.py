@@ -274,5 +274,5 @@ def _agree(expected: object, seen: object) -> bool:
         create = seen.create if expected.create < 0 < seen.create else expected.create
         return expected._replace(create=create) == seen
     if isinstance(expected, tuple) and isinstance(seen, tuple):
-        return len(expected) == len(seen) and all(map(_agree, expected, seen))
+        return len(expected) == len(seen) and all(map(_agree, expected, seen, strict=True))
     return expected == seen

@@ -77,7 +77,7 @@ class Call:
                 self.step = self.steps.send(None)
             elif (kv := store.kvs.get(step.key)) is None or kv.create_revision >= step.start:
                 self.step = self.steps.send(pb.WatchResponse(events=[pb.Event(type=pb.Event.DELETE)]))
-        except (Cancelled, errors.KvorumError):
+        except Cancelled, errors.KvorumError:
             return False
         return None
 

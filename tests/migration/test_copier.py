@@ -139,7 +139,7 @@ def live(copier: Copier, in_use: Callable[[], bool]) -> Report:
                 copier.step(0.1)
                 check("")
             return finish(copier, check)
-        except (errors.Unavailable, errors.Ambiguous):
+        except errors.Unavailable, errors.Ambiguous:
             pass
 
 

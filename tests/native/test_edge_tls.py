@@ -330,7 +330,7 @@ def test_versions_and_ciphers_are_as_told(files: TlsFiles) -> None:
                     found = secure.cipher()
                     assert found is not None
                     return str(secure.version()), found[0]
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return None
 
     two, three = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3

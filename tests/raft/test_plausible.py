@@ -172,7 +172,7 @@ def test_no_message_from_a_peer_ends_the_process(seed: int) -> None:
             case _:
                 try:
                     message = decode(*encode(liar.message()))
-                except (MalformedMessage, AssertionError):
+                except MalformedMessage, AssertionError:
                     continue
                 taken += not validate_message(harness.core, message)
                 refused += bool(validate_message(harness.core, message))

@@ -180,6 +180,6 @@ def test_a_golden_script_finds_a_known_bug(mutant: type[Raft], script: str) -> N
     assert Runner().run(text) == text
     try:
         output = Runner(mutant).run(text)
-    except (AssertionError, ScriptError):
+    except AssertionError, ScriptError:
         return
     assert output != text

@@ -23,7 +23,7 @@ def serves(cluster: Cluster, node: int) -> bool:
     """Whether a linearizable read succeeds. /health also fails during an alarm."""
     try:
         cluster.request(node, Method.RANGE, pb.RangeRequest(key=b"x"), timeout=1)
-    except (kvorum.KvorumError, TimeoutError):
+    except kvorum.KvorumError, TimeoutError:
         return False
     return True
 

@@ -118,7 +118,7 @@ def python(names: Iterable[str], *, repeat: bool = False) -> set[str]:
         for name in sorted(names, key=lambda name: (name.count("."), name)):
             try:
                 things[name] = pkgutil.resolve_name(name)
-            except (ImportError, AttributeError):
+            except ImportError, AttributeError:
                 continue  # the caller finds that its lines are missing
     classes = defaultdict(set)
     for name, thing in things.items():

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from native.key_cache import KeyMeta
 from storage import row_keys
 from storage.engine.base import Batch, Engine
@@ -13,10 +11,8 @@ from storage.state.membership import Membership
 from storage.state.methods import StoreMethod
 from storage.state.results import Outcome
 
-T = TypeVar("T", bound=WriteTxn)
 
-
-def _as(kind: type[T], turn: WriteTxn) -> T:
+def _as[T: WriteTxn](kind: type[T], turn: WriteTxn) -> T:
     """Change the class of a turn."""
     turn.__class__ = kind
     assert isinstance(turn, kind)

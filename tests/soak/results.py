@@ -30,7 +30,7 @@ def _commit(root: Path) -> str:
     """Empty unless `root` is a clone that git can read."""
     try:
         return _git(root, "rev-parse", "--short=12", "HEAD").decode().strip() if (root / ".git").exists() else ""
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         return ""
 
 
@@ -97,7 +97,7 @@ def load(path: Path) -> Result | None:
     """None if the part has no result, also if a power loss has damaged the file."""
     try:
         return Result(**json.loads(path.read_text()))
-    except (FileNotFoundError, TypeError, ValueError):
+    except FileNotFoundError, TypeError, ValueError:
         return None
 
 

@@ -122,7 +122,7 @@ class Trial:
                 self.seen["conflict"] += 1
                 conflicts.append((conflict.key, self.changed_by_others(conflict.key, plan.base_revision)))
                 skip = True
-            except (Killed, KeyboardInterrupt, errors.TimedOut, errors.NoSpace):
+            except Killed, KeyboardInterrupt, errors.TimedOut, errors.NoSpace:
                 pass
             plan.close()
             plan = world.plan(self.prefix, target, self.path, detach=self.detach, overwrite=self.overwrite)

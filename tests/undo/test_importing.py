@@ -52,7 +52,7 @@ def test_the_result_is_that_of_the_model_and_an_undo_reverts_it(seed):
             with plan_of(world, wanted) as plan:
                 world.apply(plan)
                 break
-        except (errors.TimedOut, KeyboardInterrupt):
+        except errors.TimedOut, KeyboardInterrupt:
             continue
     assert contents(world.now) == expected
     for key, kv in world.now.items():

@@ -166,7 +166,7 @@ class Trial:
                 world.apply(plan, skip_conflicts="conflict" in plan.counts or self.random.random() < 0.5)
                 assert not plan.remaining
                 break
-            except (Conflict, KeyboardInterrupt, errors.TimedOut):
+            except Conflict, KeyboardInterrupt, errors.TimedOut:
                 if reopen is None or self.random.random() < 0.3:
                     was_in_doubt = plan.in_doubt
                     world.run(plan._settle())

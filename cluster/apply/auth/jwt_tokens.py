@@ -79,7 +79,7 @@ class JwtTokens:
                 token, self._public, [self._options.method], options={"require": ["username", "revision", "exp"]}
             )
             return Claims(str(claims["username"]), int(claims["revision"]), float(claims["exp"]))
-        except (self._jwt.PyJWTError, ValueError, TypeError):
+        except self._jwt.PyJWTError, ValueError, TypeError:
             return None
 
 

@@ -18,7 +18,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Hashable, Sequence
 from hashlib import sha256
 from ipaddress import IPv6Address
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 
 class Rate(NamedTuple):
@@ -38,8 +38,6 @@ TRACKED_MAX = 10_000
 Dropping it forgives no guesses: a hash takes a tenth of a second at the default cost, so fewer than 1,000 logins can
 fail before that bucket is full again anyway.
 """
-
-T = TypeVar("T")
 
 
 def network(address: str) -> str:
@@ -105,7 +103,7 @@ class LoginLimits:
         self._addresses.spend(client, now)
 
 
-class FairQueue(Generic[T]):
+class FairQueue[T]:
     """A tree of queues, which serves the branches of each level round-robin.
 
     An item is added under a path of keys, such as (address, connection, user). All paths must have the same length.

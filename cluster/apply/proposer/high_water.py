@@ -123,5 +123,5 @@ def _boot() -> int:
     try:
         with open(BOOT_ID_PATH, encoding="ascii") as file:
             return int(file.read().replace("-", "")[:15], 16) + 1
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return int.from_bytes(os.urandom(7), "little") + 1

@@ -180,7 +180,7 @@ def _export(store: Path, mark: int, have: Sequence[str] | None, out: BinaryIO) -
         for piece in pieces:
             hit("export.piece")
             out.write(piece)
-    except (StoreDamaged, BrokenPipeError):
+    except StoreDamaged, BrokenPipeError:
         raise
     except OSError as error:
         log.warn(f"cannot export the store: {error}")

@@ -106,7 +106,7 @@ def load(data_dir: str) -> Receipt | None:
     try:
         content = json.loads(path.read_bytes())
         return Receipt([Data(*item) for item in content["known"]], int(path.stat().st_mtime) == content["written"])
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return None
 
 

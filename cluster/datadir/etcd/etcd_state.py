@@ -113,7 +113,7 @@ def has_written_since(files: Files, since_ns: int) -> bool:
     try:
         ids = (etcd_replay.write_id(entry.data) for entry in Wal(files.wal[-2:], 0).entries() if entry.type == NORMAL)
         return any(id and 0 < ((id >> 8) - since_ms) % modulus < modulus // 2 for id in ids)
-    except (Damaged, DecodeError):
+    except Damaged, DecodeError:
         return False  # etcd cannot have run on such a WAL
 
 

@@ -176,7 +176,7 @@ def forecast(config: NodeConfig, snapshot: Path) -> str:
             Space(config).expect(snapshot_file.database(file.fileno()))
     except Shortage as shortage:
         return str(shortage)
-    except (Damaged, OSError):
+    except Damaged, OSError:
         return ""
     return ""
 

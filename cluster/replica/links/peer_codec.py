@@ -190,5 +190,5 @@ def _is_membership(data: bytes) -> bool:
         membership = pb.Membership.FromString(configuration.decode(data, joins=True)[1])
         lists = [member.peerURLs for member in [*membership.members, *membership.removed]]
         return all(urls and all("," not in url and peer_address(url) for url in urls) for urls in lists)
-    except (DecodeError, ConfigError):
+    except DecodeError, ConfigError:
         return False

@@ -75,7 +75,7 @@ class _Server(LimitedServer):
                 connection.handshake()
                 if self._policy.check_origin and is_tcp:
                     connection.check_origin(host)
-        except (ConnectionResetError, TimeoutError):  # typical of a load balancer's TCP check
+        except ConnectionResetError, TimeoutError:  # typical of a load balancer's TCP check
             return False
         except ConnectionAbortedError as error:
             self._refusals.warn(f"metrics port: TLS handshake with {host} failed: {error}")

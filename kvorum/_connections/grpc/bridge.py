@@ -81,7 +81,7 @@ class Bridge:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._connection.serve(self.server_is_stopping))
                 tasks.create_task(self._connection.keep_alive())
-        except* (OSError, EOFError):
+        except* OSError, EOFError:
             self._connection.end()
             if self.is_finished:
                 if calls := [running.task for running in self._running.values() if running.is_call]:

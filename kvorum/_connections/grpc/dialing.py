@@ -188,7 +188,7 @@ async def _speaks_tls(url: ClientUrl, address: str) -> bool:
 async def _speaks_plain_grpc(url: ClientUrl, address: str) -> bool:
     try:
         (await asyncio.wait_for(_handshake(url, address, None), DIAGNOSIS_SECONDS)).close()
-    except (OSError, EOFError):
+    except OSError, EOFError:
         return False
     return True
 

@@ -38,6 +38,6 @@ async def is_reliable(connection: Http2) -> bool:
         if not pb.MemberListResponse.FromString(members).header.member_id:
             return False  # no member ID: this is etcd's gRPC proxy
         status = await connection.unary(METHODS[Method.STATUS].path, b"", (), limited=False)
-    except (errors.UserEmpty, errors.PermissionDenied):
+    except errors.UserEmpty, errors.PermissionDenied:
         return True  # the unreliable, older versions need no login for these calls
     return orders_progress(pb.StatusResponse.FromString(status).version)

@@ -39,7 +39,7 @@ async def range_stream(
             deliver(part)
 
 
-async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> AsyncGenerator[bytes, None]:
+async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> AsyncGenerator[bytes]:
     """Yield the encoded parts of a range: from RangeStream or, if the server lacks that, from paged Range calls.
 
     If the auth token is refused between two pages, the last item is the marker byte SUSPENDED followed by a

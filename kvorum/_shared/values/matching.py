@@ -10,14 +10,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from difflib import SequenceMatcher
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 PASSES = 16
 """The work limit of the search for anchors, as a multiple of the input's length."""
 ANCHOR_BYTES = 48
 DIFFLIB_LINES_MAX = 100
-
-_Side = TypeVar("_Side", bytes, list[bytes])
 
 
 class Change(NamedTuple):
@@ -48,7 +46,9 @@ def common_length(old: Sequence[object], new: Sequence[object]) -> int:
     return low
 
 
-def _changes(old: _Side, new: _Side, find_anchor: Callable[[_Side, _Side], tuple[int, int] | None]) -> Iterator[Change]:
+def _changes[Side: (bytes, list[bytes])](
+    old: Side, new: Side, find_anchor: Callable[[Side, Side], tuple[int, int] | None]
+) -> Iterator[Change]:
     """Yield the differences in order, by the search that the module's docstring describes.
 
     `find_anchor` returns the position of an anchor in each side, or None.

@@ -103,7 +103,7 @@ def _formatted_json(text: str) -> str | None:
     try:
         if not isinstance(json.loads(text), dict | list):
             return None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     parts = []
     depth = 0

@@ -107,7 +107,7 @@ class Election(BaseElection):
         return self._client.call(self._look())
 
     @async_generator_function
-    def observe(self) -> AsyncGenerator[Leader, None]:
+    def observe(self) -> AsyncGenerator[Leader]:
         """Yield the current leader, then every new leader and every new value that a leader proclaims. Never ends.
 
         A leader that resigns before it was read may be left out. The iterator can be read on after a cancellation.
@@ -115,13 +115,11 @@ class Election(BaseElection):
         return GuardedAsyncGenerator(partial(self._observe, Observed(), leader_in), restarts=True)
 
     @async_generator_function
-    def observe_response(self) -> AsyncGenerator[pb.RangeResponse, None]:
+    def observe_response(self) -> AsyncGenerator[pb.RangeResponse]:
         """Yield the same leaders and values as observe(), each as a RangeResponse with one key."""
         return GuardedAsyncGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)
 
-    async def _observe(
-        self, observed: Observed, convert: Callable[[pb.RangeResponse], Any]
-    ) -> AsyncGenerator[Any, None]:
+    async def _observe(self, observed: Observed, convert: Callable[[pb.RangeResponse], Any]) -> AsyncGenerator[Any]:
         """Yield each new leader and value, passed through `convert`. `observed` filters out repetitions.
 
         Waits for a leader, watches its key until the key is deleted or the watch is compacted, and starts over.

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
 from collections.abc import Callable, Coroutine
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from kvorum import _waiting
 from kvorum.core.interfaces import AsyncClient, KeptLease
@@ -21,21 +20,16 @@ from kvorum.txn import Key
 
 __all__: list[str] = []
 
-F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 _Find = Callable[[], QueueEntry | None]
 
 
-def _coroutine_function(function: F) -> F:
+def _coroutine_function[F: Callable[..., Coroutine[Any, Any, Any]]](function: F) -> F:
     """Mark a function that returns a coroutine, so that `inspect` reports it as an `async def`.
 
     Frameworks await only such functions. A Lock's methods cannot be a real `async def`, because they must identify the
     calling task, and asyncio.wait_for() and shield() run a coroutine's body in another task.
     """
-    if sys.version_info >= (3, 12):
-        return inspect.markcoroutinefunction(function)
-    # In CPython 3.11 an instruction creates a coroutine, so the flag does not change how the function runs.
-    function.__code__ = function.__code__.replace(co_flags=function.__code__.co_flags | inspect.CO_COROUTINE)
-    return function
+    return inspect.markcoroutinefunction(function)
 
 
 class AsyncHolder(Holder):

@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed
@@ -30,12 +30,11 @@ from kvorum.recipes.steps import Blocking, CallDeadline, Deadline, Grant, NextPa
 
 __all__: list[str] = []
 
-T = TypeVar("T")
 
 CANCEL_SECONDS = 1.0
 
 
-async def run(
+async def run[T](
     client: AsyncClient, steps: Steps[T], undo: Callable[[], None] | None = None, *, shielded: bool = False
 ) -> T:
     """Run a recipe in this task, and return its result. Before any exception is raised, `undo` is called.
@@ -53,7 +52,7 @@ async def run(
         raise
 
 
-async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: float | None) -> T:
+async def _run[T](client: AsyncClient, steps: Steps[T], shielded: bool, patience: float | None) -> T:
     """Perform each step that the recipe yields, send it the result or the error, and return the recipe's result.
 
     A shielded step runs in a task of its own. A cancellation is remembered in `cancelled`, thrown into the recipe as

@@ -255,7 +255,7 @@ def test_a_depth_bomb_is_a_clean_error(depth: int) -> None:
     for max_txn_ops in (128, None):
         try:
             methods.parse(Method.TXN, payload, max_txn_ops)
-        except (errors.Malformed, errors.TooManyOps):
+        except errors.Malformed, errors.TooManyOps:
             assert depth > 40
         else:
             assert depth < 100

@@ -98,7 +98,7 @@ def test_one_is_killed_and_the_others_serve(cluster: Cluster, name: str) -> None
     for connection, answer in opened:
         try:
             received.append(answer.readline())
-        except (ConnectionError, http.client.IncompleteRead):
+        except ConnectionError, http.client.IncompleteRead:
             received.append(b"")
         connection.close()
     heard = [json.loads(line)["result"]["events"][0]["kv"]["value"] for line in received if line]

@@ -46,7 +46,7 @@ def expect_no_older(cluster: Cluster, requests: dict[Method, Message], before: p
     def attempt(method: Method) -> pb.ResponseHeader | None:
         try:
             return cluster.request(0, method, requests[method]).header  # type: ignore[attr-defined,no-any-return]
-        except (errors.Unavailable, errors.TimedOut):
+        except errors.Unavailable, errors.TimedOut:
             return None
 
     with ThreadPoolExecutor(len(requests)) as pool:

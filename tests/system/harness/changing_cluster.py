@@ -45,9 +45,9 @@ class ChangingCluster(Cluster):
             nonlocal perhaps_done
             try:
                 return self.request(self.members[0] if node is None else node, method, request)  # type: ignore[arg-type]
-            except (errors.Unavailable, errors.NotEnoughStarted, errors.LearnerNotReady):
+            except errors.Unavailable, errors.NotEnoughStarted, errors.LearnerNotReady:
                 return None
-            except (errors.Ambiguous, TimeoutError):
+            except errors.Ambiguous, TimeoutError:
                 perhaps_done = True
                 return None
             except errors.Refused:

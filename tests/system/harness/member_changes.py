@@ -44,7 +44,7 @@ def change_at_random(cluster: Cluster, client: int, over: threading.Event, pause
                 cluster.request(node, Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=id), timeout=1)
         except errors.TooManyLearners:
             pass
-        except (TimeoutError, errors.Ambiguous):
+        except TimeoutError, errors.Ambiguous:
             if kind == "move":
                 unknown[id].add(url)
         except errors.Unavailable:  # it was not done

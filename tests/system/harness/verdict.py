@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import kvorum
 from kvorum import errors
@@ -34,18 +33,17 @@ from tests.checkers.replay import check_replay
 from tests.system.harness.cluster import Cluster, eventually
 from tests.timing import slowness
 
-T = TypeVar("T")
 History = dict[int, list[pb.Event]]
 
 
-def retry(attempt: Callable[[], T], seconds: float = 30.0) -> T:
+def retry[T](attempt: Callable[[], T], seconds: float = 30.0) -> T:
     """Call `attempt` again while it fails with a temporary error, and return its result. `seconds` are for an idle
     machine; a busy one gets more."""
     began = time.monotonic()
     while True:
         try:
             return attempt()
-        except (errors.Unavailable, errors.Ambiguous, errors.FutureRevision):
+        except errors.Unavailable, errors.Ambiguous, errors.FutureRevision:
             if time.monotonic() - began > seconds * slowness():
                 raise
             time.sleep(0.05)

@@ -191,7 +191,7 @@ class Writers:
                 answer = self._api.ask("PATCH", f"{MAPS}/{name}", patch, kind="application/merge-patch+json")
             self.there[name] = answer["metadata"]["resourceVersion"]
             self.done += 1
-        except (Refused, OSError):  # it may have been done
+        except Refused, OSError:  # it may have been done
             self.failed += 1
             self.there[name] = eventually(
                 lambda: self._read(name), timeout=2 * HANG_SECONDS, what=f"an answer about {name}"

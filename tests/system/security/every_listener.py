@@ -109,7 +109,7 @@ class Node:
                     connection.sock = connect()
                     connection.request("POST", _json_path(method), json_format.MessageToJson(request), headers)
                     response = connection.getresponse()
-                except (ssl.SSLError, ConnectionError):
+                except ssl.SSLError, ConnectionError:
                     return CLOSED
                 with response:
                     if response.status in (404, 405, 501) and "json" not in response.getheader("Content-Type", ""):
@@ -140,7 +140,7 @@ class Node:
                                 text += event.data
                                 if event.message_finished:
                                     return _json_outcome(json.loads(text))
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return CLOSED
             return CLOSED
 

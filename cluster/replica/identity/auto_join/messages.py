@@ -79,7 +79,7 @@ def unpack_application(data: bytes) -> Application | None:
     try:
         applicant, token, is_approved, cluster_id, base = _APPLICATION.unpack_from(data)
         urls = tuple(data[_APPLICATION.size :].decode().split(","))
-    except (struct.error, UnicodeDecodeError):
+    except struct.error, UnicodeDecodeError:
         return None
     if not applicant:
         return None
@@ -93,5 +93,5 @@ def unpack_response(data: bytes) -> Response | None:
         applicant, sender, cluster_id, snapshot_id, base, consent, is_leader = _RESPONSE.unpack_from(data)
         membership = read_membership(base, data[_RESPONSE.size :])
         return Response(applicant, sender, cluster_id, snapshot_id, Consent(consent), is_leader, membership)
-    except (struct.error, ValueError, DecodeError):
+    except struct.error, ValueError, DecodeError:
         return None
