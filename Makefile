@@ -62,10 +62,10 @@ dashboards:
 	@$(PYTHON) -m ops.dashboards up $(PORTS)
 
 dashboards-down:
-	@if [ -x $(PYTHON) ]; then $(PYTHON) -m ops.dashboards down; fi
+	@if [ -x $(PYTHON) ]; then ops/develop.sh down dashboards; fi
 
 down: dashboards-down
-	@if [ -x $(PYTHON) ]; then $(PYTHON) -m ops.up down; else echo "nothing is installed, so nothing runs"; fi
+	@if [ -x $(PYTHON) ]; then ops/develop.sh down up; else echo "nothing is installed, so nothing runs"; fi
 
 check tests: test
 

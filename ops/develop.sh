@@ -2,6 +2,7 @@
 # For developers: install kvorum from this clone into .venv/. The Makefile runs this; ops/install is for servers.
 #
 #   ops/develop.sh check [--base-port P]   check the version of Python and the ports of `make up`
+#   ops/develop.sh down up|dashboards      stop what `make up` or `make dashboards` has started
 #   ops/develop.sh NAME-tools              only an empty virtual environment, in build/NAME-tools/
 #   ops/develop.sh deploy                  only the playbook's planner, Ansible and ssh, which need no compiler
 #   ops/develop.sh run                     what a node needs, with the C parts
@@ -230,6 +231,12 @@ check)
     shift
     choose_python_of_node
     "$python" -m ops.up check "$@"
+    ;;
+down)
+    # The Python of .venv/ may be too old for the sources, while its cluster still runs. Stopping needs no package.
+    python=.venv/bin/python
+    runs_tools $python || choose_python runs_tools "Python $python_version or newer is needed"
+    "$python" -m "ops.$2" down
     ;;
 *-tools)
     make_tools_environment "build/$what"

@@ -19,6 +19,7 @@ STAND_IN = """
 case $* in
     *--python | --version) echo "Python $version" ;;
     *base_prefix* | *_base_executable*) readlink -f "$0" ;;
+    "-m ops.up down") echo "stopped by $version" >&2 ;;
     "-c import pip") [ -d "${0%/bin/*}/lib/$version" ] ;;
     "-m venv --clear "*) rm -rf "$4"; mkdir -p "$4/bin" "$4/lib/$version"; ln -s "$0" "$4/bin/python"
         ln -s /bin/sh "$4/bin/pip" ;;
@@ -54,7 +55,7 @@ class Machine:
 
     def develop(self, what: str = "run", *, fails: bool = False, **variables: str) -> str:
         variables |= {"HOME": str(self.root), "PATH": str(self.root / "bin")}
-        command = ["/bin/sh", self.root / "ops/develop.sh", what]
+        command = ["/bin/sh", self.root / "ops/develop.sh", *what.split()]
         done = subprocess.run(command, env=variables, capture_output=True, text=True)
         assert done.returncode == int(fails), done.stderr
         return done.stderr
@@ -144,6 +145,12 @@ def test_an_upgrade_of_the_system_moves_the_environment_aside(machine: Machine) 
     assert "installing kvorum" in machine.develop()
     assert machine.python_of() == other
     assert list(machine.root.glob(f"build/old-venv.*/.venv/lib/{PYTHON}"))
+
+
+def test_a_cluster_can_be_stopped_although_its_python_is_too_old(machine: Machine) -> None:
+    machine.install(TOO_OLD, ".venv/bin/python")
+    machine.install(PYTHON)
+    assert machine.develop("down up") == f"stopped by {PYTHON}\n"
 
 
 def test_an_environment_without_pip_keeps_its_packages(machine: Machine) -> None:
