@@ -52,6 +52,7 @@ def release() -> Path:
         run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], tree / "bindings/node", 600)
         run(["npm", "run", "build"], tree / "bindings/node", 600)
         maven = [skips.program("mvn"), "-B", "-q", "package", "-DskipTests", "-Dcheckstyle.skip"]
+        maven.append("-Dmaven.compiler.release=17")  # today's JDK cannot build it for its own, older target
         run(maven, tree / "bindings/java", 600, MAVEN_OPTS=" ".join(QUICK_JVM))
 
     require("node")
