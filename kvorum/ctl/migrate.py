@@ -27,7 +27,7 @@ from kvorum.migration.etcd import Etcd
 from kvorum.migration.finish import NAMED_MAX, Report, finish
 from kvorum.migration.leases import Leases
 from kvorum.migration.prefixes import count_keys, named
-from kvorum.migration.scope import choose_ranges
+from kvorum.migration.scope import choose_ranges, refuse_omissions
 from kvorum.migration.stores import Kvorum, Store
 
 STEP_SECONDS = 0.5
@@ -150,7 +150,9 @@ def migrate(
         own = Kvorum(client, ",".join(settings.endpoints))
         begin, end = (etcd, own) if source else (own, etcd)
         try:
-            copiers = _prepare(begin, end, prefix, display, overwrite=overwrite, yes=yes, finishing=finishing)
+            copiers = _prepare(
+                begin, end, prefix, display, overwrite=overwrite, yes=yes, finishing=finishing, from_etcd=bool(source)
+            )
             reports = _run(copiers, overwrite, finishing, quiet_period, display)
         except Stop as stop:
             raise Failure(Exit.ERROR, str(stop)) from None
@@ -192,7 +194,15 @@ def _user(text: str, password: str) -> tuple[str, str] | None:
 
 
 def _prepare(
-    source: Store, target: Store, prefix: bytes, display: StatusLine, *, overwrite: bool, yes: bool, finishing: bool
+    source: Store,
+    target: Store,
+    prefix: bytes,
+    display: StatusLine,
+    *,
+    overwrite: bool,
+    yes: bool,
+    finishing: bool,
+    from_etcd: bool,
 ) -> list[Copier]:
     """Create a copier for each range to copy. Raises Stop or Failure if the copy must not begin. Writes nothing."""
     try:
@@ -200,6 +210,8 @@ def _prepare(
         copiers = [Copier(source, target, keys.prefix, secrets.token_hex(8), monotonic) for keys in ranges]
         for copier in copiers:
             copier.check(overwrite)
+        if from_etcd:  # all applications move after such a copy, so it must not lack the keys of any
+            refuse_omissions(source, prefix, ranges)
         selected = " and ".join(named(keys.prefix) for keys in ranges)
         if finishing and not any(count_keys(source, keys.prefix) for keys in ranges):
             raise Stop(f"nothing was changed: {source.name} has no key in {selected}. Check the URL and the prefix")

@@ -6,6 +6,7 @@
 
 Each migration leaves its position (copier.py) in its target. So the positions in the *source* tell which ranges it has
 received, and from which cluster. A source without any has no such limit. Both directions follow the same rules.
+But a rollback leaves such positions in etcd too, so a copy from etcd is never narrowed in silence (refuse_omissions).
 
 Nothing here writes. Pure.
 """
@@ -60,6 +61,19 @@ def choose_ranges(source: Store, target: Store, prefix: bytes, *, overwrite: boo
             "migration with --finish. To copy other keys, delete those of the target first"
         )
     return [Range(prefix)]
+
+
+def refuse_omissions(source: Store, prefix: bytes, ranges: list[Range]) -> None:
+    """Raise Stop if `ranges` leave out keys of the source that `prefix` selects."""
+    if ranges[0].prefix == prefix:
+        return
+    if count_keys(source, prefix) > sum(count_keys(source, one.prefix) for one in ranges):
+        selected = " and ".join(named(one.prefix) for one in ranges)
+        raise Stop(
+            f"nothing was changed: the copy stays within what was migrated, but {source.name} has keys outside "
+            f"{selected}. To copy only such a range, name it with --prefix. To copy {named(prefix)}, delete the "
+            "target's keys in it, and omit --overwrite"
+        )
 
 
 def _ways_back(

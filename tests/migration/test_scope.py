@@ -125,8 +125,19 @@ def test_a_second_attempt_stays_within_the_prefix_that_has_returned(site):
     site.etcd.store.put(b"billing/plan", b"2")
     site.kvorum.store.put(b"own", b"live")
     site.kvorum.store.delete(KEY + b"billing/")
-    site.succeed("--from=etcd --overwrite --finish --yes")
+    site.refuse("--from=etcd --overwrite --finish --yes", "has keys outside the prefix billing/")
+    site.succeed("--from=etcd --overwrite --finish --yes --prefix=billing/")
     assert site.kvorum.contents() == site.etcd.contents(b"billing/") | {b"own": (b"live", 0)}
+
+
+def test_all_keys_can_move_after_a_prefix_has_returned(site):
+    site.move("billing/")
+    site.succeed(BACK)
+    site.kvorum.store.delete(KEY + b"billing/")
+    site.refuse("--from=etcd --overwrite --finish --yes", "delete the target's keys in it, and omit --overwrite")
+    site.kvorum.store.delete(b"\0", b"\0")
+    site.succeed("--from=etcd --finish")
+    assert not changed(site.kvorum)
 
 
 def test_overwrite_is_refused_outside_the_finished_migrations(site):
