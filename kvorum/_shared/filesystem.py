@@ -74,11 +74,12 @@ def atomic_write(path: str | os.PathLike[str], *, mode: int = 0o600, replace: bo
       mode: the file's permissions, which the umask reduces.
       replace: whether an existing file is replaced. If not, exactly one of several writers succeeds.
     Raises:
-      FileExistsError: `path` exists and `replace` is false, or it is not a regular file, such as /dev/null.
+      FileExistsError: `path` exists and `replace` is false, or it is not a regular file, such as /dev/null or
+        /dev/stdout.
       OSError: the file cannot be written.
     """
     target = Path(path)
-    if exists(target) and not is_file(target):
+    if exists(target) and (not is_file(target) or _is_standard_stream(target)):
         raise FileExistsError(errno.EEXIST, "Not a regular file", os.fspath(path))
     partial = target.parent / f".kvorum-{os.urandom(8).hex()}.part"
     try:
@@ -102,6 +103,15 @@ def atomic_write(path: str | os.PathLike[str], *, mode: int = 0o600, replace: bo
         with suppress(OSError):  # it has been renamed, or remove_abandoned() will find it
             partial.unlink()
     sync_dir(target.parent)
+
+
+def _is_standard_stream(path: Path) -> bool:
+    """Whether `path` leads to a redirected standard stream, as /dev/stdout does. A rename would replace that link."""
+    for descriptor in range(3):
+        with suppress(OSError):  # the stream is closed
+            if os.path.samestat(os.fstat(descriptor), path.stat()):
+                return True
+    return False
 
 
 def remove_abandoned(directory: Path) -> list[Path]:

@@ -89,6 +89,15 @@ def test_only_a_regular_file_is_replaced(tmp_path, create):
         pytest.fail("nothing is written")
 
 
+def test_a_link_to_the_redirected_output_is_not_replaced(tmp_path, capfd):
+    link = tmp_path / "stdout"
+    link.symlink_to("/proc/self/fd/1")
+    assert link.is_file()  # capfd has redirected it
+    with pytest.raises(FileExistsError, match="Not a regular file"), atomic_write(link):
+        pytest.fail("nothing is written")
+    assert link.is_symlink()
+
+
 def test_an_error_names_the_target(tmp_path):
     with pytest.raises(FileNotFoundError, match="missing/out'"), atomic_write(tmp_path / "missing/out"):
         pytest.fail("nothing is written")
