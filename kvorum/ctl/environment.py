@@ -34,16 +34,19 @@ def etcdctl_endpoints(environment: Mapping[str, str], *, has_tls: bool) -> list[
     """The endpoints in ETCDCTL_ENDPOINTS, which name etcd client ports and not kvorum's native port.
 
     Without TLS, an address without a scheme gets http://. With TLS it only gets etcd's default port if it has none, and
-    kvorum.ctl.protocols chooses the scheme.
+    kvorum.ctl.protocols chooses the scheme. Raises Failure if the variable is not empty, but names no endpoint.
     """
+    listed = environment.get("ETCDCTL_ENDPOINTS", "")
     found = []
-    for text in filter(None, map(str.strip, environment.get("ETCDCTL_ENDPOINTS", "").split(","))):
+    for text in filter(None, map(str.strip, listed.split(","))):
         if "://" in text or text.startswith(("unix:", "unixs:")):
             found.append(text)
         elif has_tls:
             found.append(text if text.rpartition(":")[2].isdigit() else f"{text}:{ETCD_PORT}")
         else:
             found.append(f"http://{text}")
+    if listed and not found:  # as from "$A,$B". The default would be another server
+        raise Failure(Exit.BAD_ARGS, f"ETCDCTL_ENDPOINTS={listed!r} names no endpoint. Give it a value, or unset it")
     return found
 
 

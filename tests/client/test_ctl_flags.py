@@ -14,7 +14,7 @@ import click
 import pytest
 
 from kvorum.ctl import archives, kv, main, options, watch
-from kvorum.ctl.environment import meant_for_kvorumctl, unused
+from kvorum.ctl.environment import etcdctl_endpoints, meant_for_kvorumctl, unused
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Settings
 from kvorum.undo import plan
@@ -265,3 +265,9 @@ def test_one_environment_serves_both_tools() -> None:
     variables["KVORUMCTL_ENDPOINTS"] = "a:2381"
     assert meant_for_kvorumctl(variables, ["key", "cacert"]) == ["KVORUMCTL_KEY"]
     assert [text.split()[0] for text in unused(variables, ["endpoints", "cacert", "cert", "key"])] == ["ETCDCTL_TYPO"]
+
+
+def test_a_list_of_unset_variables_does_not_select_the_default_endpoint() -> None:
+    assert etcdctl_endpoints({"ETCDCTL_ENDPOINTS": ""}, has_tls=False) == []
+    with pytest.raises(Failure, match="names no endpoint"):
+        etcdctl_endpoints({"ETCDCTL_ENDPOINTS": ","}, has_tls=False)
