@@ -24,7 +24,7 @@ _BEFORE_COMMENT = re.compile(f"{_SPACE}#+ ")
 _BESIDE_SYNTAX = re.compile(f"{_AT_EDGE.pattern}|:{_SPACE}| -{_SPACE}|{_SPACE}#")
 _ATTACHED_COMMENT = re.compile(r"[ \t]*#++\S")
 _QUOTE = "If it is part of the text, quote that"
-_FOR_EMPTY = 'For an empty value, write ""'
+_COMMENT_AS_VALUE = f'# begins a comment, so the value is empty. {_QUOTE}. For an empty value, write ""'
 
 
 def false_space_advice(character: str) -> str:
@@ -65,16 +65,22 @@ class Pitfalls:
         if event.tag == "!":
             raise _mistake(event, f"YAML reads ! as a tag, and drops it. {_QUOTE}")
         if not event.value and _ATTACHED_COMMENT.match(self._after(event.end_mark)):
-            raise _mistake(event, f"# begins a comment, so the value is empty. {_QUOTE}. {_FOR_EMPTY}")
+            raise _mistake(event, _COMMENT_AS_VALUE)
         if not event.value.isascii():
             self._check_spaces(event, is_key)
 
     def check_pair_in_braces(self, key: Any, name: str | bytes, value: Any) -> None:
-        """Refuse a key without a colon inside braces. YAML reads `{host}` and `{a:1}` as keys with empty values."""
+        """Refuse a key without a colon inside braces. YAML reads `{host}` and `{a:1}` as keys with empty values.
+
+        Also refuse a value that is only a comment, as check_scalar() does outside braces.
+        """
         # Only a value that is missing altogether is suspect. A colon after the key shows that this is intended.
         if not isinstance(value, yaml.ScalarEvent) or value.value or value.style or value.tag or value.anchor:
             return
-        if not self._after(key.end_mark).lstrip().startswith(":"):
+        rest = self._after(key.end_mark).lstrip()
+        if rest.startswith(":") and _ATTACHED_COMMENT.match(rest, 1):  # libyaml puts this value on a later line
+            raise _mistake(key, _COMMENT_AS_VALUE)
+        if not rest.startswith(":"):
             problem = f"{EXCERPT} within braces has no value: write `key: value`, with the space"
             advice = "If the braces are part of a value, quote that"
             raise FileError(key.start_mark.line + 1, f"{problem}. {advice}", repr(name[:100]))

@@ -198,6 +198,7 @@ def test_what_a_dump_loses_is_counted():
         ("a: !\n", "line 1: .* tag"),
         ("a: ! grep x\n", "line 1: .* tag"),
         ("a: 1\npassword: #Xy7z9\n", "line 2: # begins a comment.* quote"),
+        ("db: {password: #Xy7z9\n  , user: a}\n", "line 1: # begins a comment"),
         ("password: ##Xy7z9\n", "line 1: # begins a comment"),
         ("colors:\n  - #fff\n", "line 2: # begins a comment"),
         ("a: 1\xa0# one\n", "line 1: .*no-break space"),
