@@ -43,6 +43,18 @@ build.FLAGS[:] = [flag for flag in build.FLAGS if flag != "-Werror"] + ["-O0", "
 build.main()
 """
 """A newer compiler may warn about old code. Without optimization the build takes a fraction of the time."""
+PIDFD_OPEN = """
+import ctypes, os
+
+def pidfd_open(pid):
+    descriptor = ctypes.CDLL(None, use_errno=True).syscall(434, pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), "pidfd_open")
+    return descriptor
+
+vars(os).setdefault("pidfd_open", pidfd_open)
+"""
+"""The sitecustomize.py of BEFORE_SESSIONS. That release needs os.pidfd_open, which conda-forge's Python lacks."""
 
 
 def _is_in_history(commit: str) -> bool:
@@ -78,6 +90,8 @@ def built(commit: str) -> Path:
             extract(commit, draft, ":!tests")
             done = subprocess.run([sys.executable, "-c", BUILD], cwd=draft, capture_output=True, text=True)
             assert not done.returncode, f"cannot build {commit}:\n{done.stderr[-3000:]}"
+            if commit == BEFORE_SESSIONS:
+                (draft / "sitecustomize.py").write_text(PIDFD_OPEN)
             draft.rename(tree)
     return tree
 
