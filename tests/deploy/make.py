@@ -36,4 +36,6 @@ class Make:
         command = ["make", "deploy", "INVENTORY=hosts.yml", *shlex.split(words)]
         environment, passed = {"PATH": os.environ["PATH"], **inherited}, self.directory / "arguments"
         done = subprocess.run(command, cwd=self.directory, env=environment, capture_output=True, text=True, timeout=60)
-        return done.stderr if done.returncode else "", passed.read_text().splitlines() if passed.exists() else []
+        error = done.stderr if done.returncode else ""
+        arguments = passed.read_text().splitlines() if passed.exists() else []
+        return error, arguments
