@@ -173,7 +173,7 @@ def client() -> dict[str, Any]:
         "name": "kvorum",
         "description": f"The client of kvorum, {SUMMARY}",
         "packages": packages_of("kvorum"),
-        "package_data": {"kvorum": ["py.typed", "*.proto", "*.pyi"], "kvorum.console": ["static/*", "templates/*"]},
+        "package_data": {"kvorum": ["py.typed", "*.proto", "*.pyi"], "kvorum.ctl.console": ["static/*", "templates/*"]},
         "data_files": manual(),
         "install_requires": CLIENT_NEEDS,
         "extras_require": {**BACKUP_EXTRAS, "ui": CONSOLE_NEEDS},

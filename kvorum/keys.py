@@ -23,7 +23,7 @@ import struct
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum._key_paths import check_key_path
+from kvorum._shared.key_paths import check_key_path
 
 __all__ = ["Curve"]
 

@@ -27,7 +27,7 @@ from cluster.config.settings import BY_NAME, Setting
 from cluster.runtime import call_counts, loaded_files, member_list, native_calls
 from cluster.runtime.metrics import metrics_directory
 from cluster.supervisor.monitoring import metrics_text
-from kvorum.backup_agent import metrics as backup_metrics
+from kvorum.ctl.backup.agent import metrics as backup_metrics
 from kvorum.ctl.main import cli as client_cli
 
 DOCS = Path(__file__).resolve().parents[1] / "docs/reference"

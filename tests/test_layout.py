@@ -22,13 +22,13 @@ ROOT = Path(__file__).parents[1]
 PACKAGES = ("kvorum", "cluster", "storage", "native")
 
 CLIENT_LAYERS = {
-    "protocol": "__version__ etcd_pb2 errors wire json_codec _key_paths keys",
-    "shared libraries": "_shared backup overview",
-    "client core": "_deprecation _callbacks _iterators results txn core _waiting _connections",
+    "protocol": "__version__ etcd_pb2 errors wire",
+    "shared libraries": "_shared keys",
+    "client core": "_deprecation results txn core _connections _client",
     "clients and recipes": (
-        "recipes undo keyfiles sync aio events exceptions utils aiolease lease pipeline verbs watcher watches __init__"
+        "recipes undo sync aio events exceptions utils aiolease lease pipeline verbs watcher watches __init__"
     ),
-    "tools": "backup_agent migration console ctl testing examples",
+    "programs": "testing examples ctl",
 }
 """The folders and top-level modules of kvorum, lowest first, also within a layer (kvorum/__init__.py)."""
 
@@ -372,7 +372,11 @@ def test_every_module_has_a_docstring() -> None:
         ("cluster.apply.writes.reception", "from cluster.apply.reads import reader", []),
         ("kvorum.recipes.lock", "if TYPE_CHECKING:\n    from kvorum.sync import Client", ["kvorum.sync.Client"]),
         ("kvorum.core.api", "import kvorum\nfrom kvorum import Client, errors", ["kvorum", "kvorum.Client"]),
-        ("kvorum.backup.past", "from kvorum.backup_agent import source", ["kvorum.backup_agent.source"]),
+        (
+            "kvorum._shared.backup.past",
+            "from kvorum.ctl.backup.agent import source",
+            ["kvorum.ctl.backup.agent.source"],
+        ),
         ("cluster.__init__", "from cluster.supervisor import supervisor", ["cluster.supervisor.supervisor"]),
     ],
 )
@@ -397,7 +401,7 @@ def test_the_mark_of_pure_modules_is_found(docstring: str, pure: bool) -> None:
         ("kvorum", "from kvorum import wire", []),
         ("cluster", "from kvorum import wire, sync", ["kvorum.sync"]),
         ("cluster", "from kvorum import client", ["kvorum.client"]),
-        ("cluster", "from kvorum.ctl import options", ["kvorum.ctl.options"]),
+        ("cluster", "from kvorum.ctl.base import options", ["kvorum.ctl.base.options"]),
         ("cluster", "import kvorum", ["kvorum"]),
         ("cluster", "from kvorum.errors import Refused\nfrom storage import tags\nimport zmq", []),
     ],

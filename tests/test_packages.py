@@ -89,7 +89,7 @@ def test_the_links_of_the_installed_manual_work(packages: dict[str, Path]) -> No
 
 
 def test_messages_point_to_the_installed_runbook(packages: dict[str, Path]) -> None:
-    program = "from kvorum.overview import diagnosis; print(diagnosis.RUNBOOK)"
+    program = "from kvorum._shared.overview import diagnosis; print(diagnosis.RUNBOOK)"
     assert python(program, packages["client"]) == f"{packages['client']}/share/doc/kvorum/docs/operations.md\n"
 
 
@@ -100,7 +100,7 @@ def test_the_client_is_pure_python_and_needs_no_node(packages: dict[str, Path]) 
 import kvorum.sync, kvorum.aio, kvorum.ctl.main, kvorum.recipes.aio
 assert all(kvorum.ctl.main.cli.commands.values())
 assert "prometheus_client" not in sys.modules, "it would slow down every command"
-assert "kvorum_backup_failures_total" in kvorum.backup_agent.metrics.BackupMetrics().render()
+assert "kvorum_backup_failures_total" in kvorum.ctl.backup.agent.metrics.BackupMetrics().render()
 print(sorted(sys.modules.keys() & {"cluster", "storage", "native", "cffi", "rocksdict", "boto3", "pyrage"}))
 """
     assert python(program, packages["client"]) == "[]\n"

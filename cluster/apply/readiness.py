@@ -36,7 +36,7 @@ from cluster.apply.space.builder import Space
 from cluster.ipc.message_types import AWAITS_NEW_ID, BEHIND, DISK_FULL, NO_TROUBLE, WAITING, WAITING_LONG
 from cluster.runtime import log
 from cluster.serving.availability import Availability, out_of_touch_ticks
-from kvorum.overview.not_ready import NOT_READY
+from kvorum._shared.overview.not_ready import NOT_READY
 
 CATCHING_UP = "it has not caught up with a leader"
 NO_SPACE = "its disk is full"

@@ -1,4 +1,4 @@
-"""The numbers in Status that describe how a member is set up, for `check health` (kvorum/overview/setup.py).
+"""The numbers in Status that describe how a member is set up, for `check health` (kvorum/_shared/overview/setup.py).
 
     kvorum_certificate_begins_seconds{file}, ..._ends_seconds{file}    of what is loaded
     kvorum_reload_failed{file,reason}                                  only while it fails

@@ -1,4 +1,4 @@
-"""Tells the operator which releases read the store: in the log, and in Status for kvorum/overview/way_back.py.
+"""Tells the operator which releases read the store: in the log, and in Status for kvorum/_shared/overview/way_back.py.
 
     kvorum_oldest_reader{now,eventually}    the oldest release that reads the store, and the oldest that will once no
                                             member holds the format back

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from kvorum.overview import thresholds
+from kvorum._shared.overview import thresholds
 
 INTERVAL_SECONDS = 10.0
 INTERVALS_MIN = 3

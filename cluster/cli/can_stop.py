@@ -1,4 +1,4 @@
-"""`kvorum can-stop`: whether the member on this machine can stop now (kvorum/overview/quorum.py).
+"""`kvorum can-stop`: whether the member on this machine can stop now (kvorum/_shared/overview/quorum.py).
 
 It surveys all members with the node's own credentials (cluster/cli/running_node.py).
 
@@ -28,9 +28,9 @@ from cluster.runtime import metrics_socket
 from cluster.runtime.metrics import metrics_socket_path
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.overview.quorum import Answer, Verdict, can_stop, is_unadmitted
+from kvorum._shared.overview.survey import Seen, Survey, Surveyor
 from kvorum.keys import is_loopback
-from kvorum.overview.quorum import Answer, Verdict, can_stop, is_unadmitted
-from kvorum.overview.survey import Seen, Survey, Surveyor
 from kvorum.wire import Method
 
 CALL_SECONDS = 2.0

@@ -38,8 +38,8 @@ from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, errno_of
 from cluster.startup import certificates, data_formats, service, setting_warnings
+from kvorum._shared.backup.store import is_bucket
 from kvorum._shared.filesystem import exists
-from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
 from native.tls_socket import own_refusal
 from storage.engine.rocks import NotOurStore

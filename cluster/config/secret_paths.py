@@ -7,7 +7,7 @@ import os
 from cluster.config import tokens
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
-from kvorum._key_paths import check_key_path
+from kvorum._shared.key_paths import check_key_path
 
 
 def check(config: NodeConfig) -> None:

@@ -16,8 +16,8 @@ from pathlib import Path
 from cluster.config.node import NodeConfig
 from cluster.datadir import files
 from cluster.runtime import atomic_file, log
+from kvorum._shared.backup.targets import request_digest
 from kvorum._shared.filesystem import sync_dir
-from kvorum.backup.targets import request_digest
 
 
 def restored_request(config: NodeConfig) -> str:

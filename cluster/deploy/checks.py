@@ -17,7 +17,7 @@ from cluster.deploy.inventory import Inventory, Package
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal
 from cluster.deploy.upgrades import numbers
-from kvorum.overview import thresholds
+from kvorum._shared.overview import thresholds
 
 GIB = 1 << 30
 FREE_BYTES_MIN = GIB

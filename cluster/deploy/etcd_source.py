@@ -13,8 +13,8 @@ from cluster.deploy import sources
 from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import Source
 from cluster.deploy.steps import Refusal
+from kvorum._shared.backup import snapshot_file
 from kvorum._shared.bbolt import Damaged
-from kvorum.backup import snapshot_file
 
 
 def trial(endpoints: Sequence[str], path: str) -> Source:

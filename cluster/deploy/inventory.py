@@ -33,7 +33,7 @@ from cluster.deploy.facts import HOME
 from cluster.deploy.keyring import request_of
 from cluster.deploy.settings import Value
 from cluster.deploy.steps import Refusal
-from kvorum.backup.store import is_bucket
+from kvorum._shared.backup.store import is_bucket
 from storage.log.configuration import MEMBERS_MAX
 
 MEMBERS = "kvorum"

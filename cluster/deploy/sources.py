@@ -24,13 +24,13 @@ from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import Footprint, Source
 from cluster.deploy.steps import Refusal
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.backup import choice, encryption, past, point, snapshot_file
+from kvorum._shared.backup.archive import Archive, ArchiveError, Catalogue
+from kvorum._shared.backup.objects import StoreError
+from kvorum._shared.backup.point import ExactPoint, Reading, Target
+from kvorum._shared.backup.store import open_store
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.cli import times
-from kvorum.backup import choice, encryption, past, point, snapshot_file
-from kvorum.backup.archive import Archive, ArchiveError, Catalogue
-from kvorum.backup.objects import StoreError
-from kvorum.backup.point import ExactPoint, Reading, Target
-from kvorum.backup.store import open_store
 
 Note = Callable[[str], None]
 _FLAGS = {"--history ": "HISTORY=", "--age-identity FILE": "the file {key}"}

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from cluster.runtime import log
-from kvorum.backup import daily_record
+from kvorum._shared.backup import daily_record
 
 TIMER_LINK = Path("/etc/systemd/system/timers.target.wants/kvorum-backup.timer")
 """The link that exists while the timer is enabled. `systemctl enable` creates it, and `disable` removes it."""

@@ -27,7 +27,7 @@ from urllib.parse import parse_qs
 from cluster import version
 from cluster.runtime.health_checks import PROBES, HealthChecks
 from kvorum import etcd_pb2 as pb
-from kvorum.overview.not_ready import NOT_READY
+from kvorum._shared.overview.not_ready import NOT_READY
 
 READINESS_SECONDS = 1.0
 CHECK_SECONDS_MAX = 5.0

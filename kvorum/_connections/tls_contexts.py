@@ -15,7 +15,7 @@ import threading
 from pathlib import Path
 from typing import NoReturn
 
-from kvorum._key_paths import check_key_path
+from kvorum._shared.key_paths import check_key_path
 
 _CIPHERS = "@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"
 """The cipher suites for TLS 1.2. All have forward secrecy, like those that Go offers."""

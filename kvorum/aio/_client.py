@@ -19,9 +19,9 @@ from typing import IO, TYPE_CHECKING, Any, Concatenate, Self, TypeVar, Unpack, c
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
+from kvorum._client.iterators import async_generator_function, coroutine_function, guarded_async
 from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
 from kvorum._connections.fallback import FallbackTransport
-from kvorum._iterators import async_generator_function, coroutine_function, guarded_async
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper

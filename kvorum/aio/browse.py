@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import TypeVar
 
-from kvorum._iterators import guarded_async
+from kvorum._client.iterators import guarded_async
 from kvorum.core import browse
 from kvorum.core.api import Request
 from kvorum.core.browse import DiskUsage, History, Plan, Usage

@@ -1,4 +1,4 @@
-"""Leases of the asyncio client. A thread keeps them alive (kvorum.sync.renewer), even if the event loop is blocked.
+"""Leases of the asyncio client. A thread keeps them alive (kvorum._client.renewer), even if the event loop is blocked.
 
 async with await client.lease(10) as lease:
     await client.put("workers/ada", "here", lease=lease)
@@ -14,15 +14,16 @@ from collections.abc import Awaitable, Callable
 from time import monotonic
 from typing import Any, cast
 
-from kvorum import _waiting, errors
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.interfaces import RenewerClient
+from kvorum._client.renewer import Renewer
+from kvorum._connections import waiting as _waiting
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed, Ending
-from kvorum.core.interfaces import RenewerClient
 from kvorum.core.lease import HeldLease, LeaseHandle, grant
 from kvorum.sync.lease import BaseKeeper
-from kvorum.sync.renewer import Renewer
 
 __all__ = ["Lease"]
 

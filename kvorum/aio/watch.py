@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from random import Random
 
 from kvorum import errors
+from kvorum._client.interfaces import AsyncClient
 from kvorum._connections.transport import WatchTransport
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.core.channel import Channel
 from kvorum.core.ending import ClientClosed
-from kvorum.core.interfaces import AsyncClient
 from kvorum.core.recovery import INTERRUPTED
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
 from kvorum.core.watch_channel import WatchChannel

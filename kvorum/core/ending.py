@@ -26,7 +26,7 @@ class Ending:
     """
 
     process: ClassVar[object] = object()
-    """A sentinel that identifies the running process. kvorum/_waiting.py replaces it in a forked child."""
+    """A sentinel that identifies the running process. kvorum/_connections/waiting.py replaces it in a forked child."""
 
     def __init__(self) -> None:
         self._reports: list[bool] = []

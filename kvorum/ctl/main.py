@@ -14,10 +14,10 @@ import click
 
 from kvorum import __version__, errors
 from kvorum._shared.spelling import closest
-from kvorum.ctl import passwords, streams
-from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.interrupts import signals_as_interrupts
-from kvorum.ctl.options import Group, global_options
+from kvorum.ctl.base import passwords, streams
+from kvorum.ctl.base.errors import Exit, Failure
+from kvorum.ctl.base.interrupts import signals_as_interrupts
+from kvorum.ctl.base.options import Group, global_options
 
 API_VERSION = "3.7"
 """The version of etcd's API and of the etcdctl that kvorumctl follows."""
@@ -35,46 +35,50 @@ _CHANGES |= {"enable", "disable", "grant", "revoke", "disarm", "move-leader", "m
 
 _SECTIONS = {
     "Keys": {
-        "put": "kv.put",
-        "get": "kv.get",
-        "del": "kv.delete",
-        "edit": "edit.edit",
-        "txn": "kv.txn_command",
-        "watch": "watch.watch",
-        "ls": "browse.ls",
-        "du": "browse.du",
-        "grep": "grep.grep",
-        "export": "files.export",
-        "import": "files.import_keys",
+        "put": "kv.commands:put",
+        "get": "kv.commands:get",
+        "del": "kv.commands:delete",
+        "edit": "kv.edit:edit",
+        "txn": "kv.commands:txn_command",
+        "watch": "kv.watch:watch",
+        "ls": "kv.browse:ls",
+        "du": "kv.browse:du",
+        "grep": "kv.grep:grep",
+        "export": "files.commands:export",
+        "import": "files.commands:import_keys",
     },
     "History": {
-        "history": "history.history",
-        "diff": "undo.diff",
-        "undo": "undo.undo",
-        "compaction": "kv.compaction",
-        "compact": "kv.compaction",
+        "history": "history.history:history",
+        "diff": "history.undo:diff",
+        "undo": "history.undo:undo",
+        "compaction": "kv.commands:compaction",
+        "compact": "kv.commands:compaction",
     },
-    "Leases and locks": {"lease": "lease.lease", "lock": "lease.lock", "elect": "lease.elect"},
+    "Leases and locks": {
+        "lease": "leases.commands:lease",
+        "lock": "leases.commands:lock",
+        "elect": "leases.commands:elect",
+    },
     "Cluster": {
-        "ui": "ui.ui",
-        "top": "top.top",
-        "check": "check.check",
-        "endpoint": "cluster.endpoint",
-        "member": "member.member",
-        "move-leader": "cluster.move_leader",
-        "alarm": "cluster.alarm",
-        "defrag": "cluster.defrag",
-        "downgrade": "cluster.downgrade",
+        "ui": "console.ui:ui",
+        "top": "cluster.top:top",
+        "check": "cluster.check:check",
+        "endpoint": "cluster.maintenance:endpoint",
+        "member": "cluster.member:member",
+        "move-leader": "cluster.maintenance:move_leader",
+        "alarm": "cluster.maintenance:alarm",
+        "defrag": "cluster.maintenance:defrag",
+        "downgrade": "cluster.maintenance:downgrade",
     },
     "Backups and copies": {
-        "snapshot": "snapshot.snapshot",
-        "backup": "backup.backup",
-        "migrate": "migrate.migrate",
-        "make-mirror": "mirror.make_mirror",
+        "snapshot": "backup.snapshot:snapshot",
+        "backup": "backup.commands:backup",
+        "migrate": "migration.migrate:migrate",
+        "make-mirror": "migration.mirror:make_mirror",
     },
-    "Access": {"auth": "users.auth", "user": "users.user", "role": "users.role"},
+    "Access": {"auth": "auth.commands:auth", "user": "auth.commands:user", "role": "auth.commands:role"},
 }
-"""The sections of --help, in order. Each maps a command's name to its "module.attribute" in kvorum.ctl."""
+"""The sections of --help, in order. Each maps a command's name to its "module:attribute" in kvorum.ctl."""
 _COMMANDS = {name: place for section in _SECTIONS.values() for name, place in section.items()}
 
 
@@ -84,7 +88,7 @@ class _Commands(UserDict[str, Any]):
     def __getitem__(self, name: str) -> Any:
         found = self.data[name]
         if isinstance(found, str):
-            module, _, attribute = found.partition(".")
+            module, _, attribute = found.partition(":")
             return getattr(importlib.import_module(f"kvorum.ctl.{module}"), attribute)
         return found
 

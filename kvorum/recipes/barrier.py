@@ -15,7 +15,7 @@ exchange can happen only once, and not after the participant has withdrawn. A us
 creates the key directly. If that write comes late, the key counts until the lease renewer has deleted it.
 
 Each attempt to enter is an *entry* (kvorum.recipes.queue). *Steps* are a generator of requests and waits that either
-client can run (kvorum.recipes.steps).
+client can run (kvorum._client.steps).
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from functools import partial
 from typing import Any
 
 from kvorum import txn
+from kvorum._client.interfaces import Keeper, KeptLease, SyncClient
+from kvorum._client.steps import Steps, run, within
 from kvorum.core import api
 from kvorum.core.ending import Ending
-from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted, LeaseNotFound, PermissionDenied
 from kvorum.recipes.queue import QueueEntry, abandoning, queue_prefix, wait_deleted, wait_event
-from kvorum.recipes.steps import Steps, run, within
 from kvorum.recipes.writes import Write
 from kvorum.txn import AnyLease, Key, prefix_range, to_bytes
 

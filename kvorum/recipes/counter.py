@@ -12,11 +12,11 @@ from __future__ import annotations
 from time import monotonic
 
 from kvorum import txn
+from kvorum._client.interfaces import SyncClient
+from kvorum._client.steps import CallDeadline, Steps, WatchOnce, run
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed
-from kvorum.core.interfaces import SyncClient
 from kvorum.errors import KvorumError
-from kvorum.recipes.steps import CallDeadline, Steps, WatchOnce, run
 from kvorum.recipes.writes import Write
 from kvorum.txn import Key, to_bytes
 

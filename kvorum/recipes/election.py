@@ -19,14 +19,14 @@ from functools import partial
 from itertools import chain
 from typing import Any, NamedTuple, Self
 
-from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
-from kvorum._iterators import GuardedGenerator, generator_function
+from kvorum._client.interfaces import Keeper, KeptLease, SyncClient
+from kvorum._client.iterators import GuardedGenerator, generator_function
+from kvorum._client.steps import Steps, WatchOnce, run, within
+from kvorum._connections import waiting as _waiting
 from kvorum.core import api
-from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Compacted
 from kvorum.recipes.queue import EntryLost, QueueEntry, abandoning, queue_prefix
-from kvorum.recipes.steps import Steps, WatchOnce, run, within
 from kvorum.results import DeleteEvent, WatchResponse
 from kvorum.txn import Key, prefix_range
 
@@ -48,7 +48,7 @@ class Leader(NamedTuple):
 class BaseElection:
     """The state and the steps of an Election, shared by the synchronous and the asyncio version.
 
-    `Steps` are generators that yield requests for either client to send (kvorum.recipes.steps). A QueueEntry is a
+    `Steps` are generators that yield requests for either client to send (kvorum._client.steps). A QueueEntry is a
     candidate's key in the queue. It is `granted` once it is first, its `ending` records that it was lost or given up,
     and abandon() has its key removed in the background.
     """

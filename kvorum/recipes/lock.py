@@ -19,14 +19,14 @@ from functools import partial
 from typing import Any, Self
 from weakref import ref
 
-from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
+from kvorum._client.interfaces import Keeper, KeptLease, SyncClient
+from kvorum._client.steps import Steps, run, within
+from kvorum._connections import waiting as _waiting
 from kvorum.core import api
-from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.recipes.callers import Caller, thread_caller
 from kvorum.recipes.owners import Owners, OwnerUnknown
 from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
-from kvorum.recipes.steps import Steps, run, within
 from kvorum.txn import Key
 
 __all__ = ["Hold", "Lock", "LockLost"]
@@ -76,7 +76,7 @@ def _required(entry: QueueEntry | None) -> QueueEntry:
 def checking(entry: QueueEntry | None) -> Steps[None]:
     """Ask the cluster whether the key of the lock's queue entry still exists, and raise LockLost if not.
 
-    This is the generator of steps (kvorum.recipes.steps) that check() runs.
+    This is the generator of steps (kvorum._client.steps) that check() runs.
     """
     try:
         yield from _required(entry).confirm()

@@ -40,12 +40,12 @@ from typing import Any
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
+from kvorum._client.interfaces import Keeper, KeptLease
+from kvorum._client.steps import PAUSE_SECONDS, Grant, Pause, Steps, WatchOnce, is_outage
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
-from kvorum.core.interfaces import Keeper, KeptLease
 from kvorum.core.lease import Cleanup, LeaseHandle
 from kvorum.errors import Compacted, KvorumError, LeaseNotFound, NoSpace
-from kvorum.recipes.steps import PAUSE_SECONDS, Grant, Pause, Steps, WatchOnce, is_outage
 from kvorum.recipes.writes import Write
 from kvorum.results import KVMetadata
 from kvorum.txn import Key, to_bytes
@@ -416,7 +416,7 @@ def is_lock_value(value: bytes) -> bool:
 
 
 def abandoning(entry: QueueEntry | None) -> Callable[[], None] | None:
-    """The entry's abandon() method, to pass as `undo` to kvorum.recipes.steps.run(). None if `entry` is None.
+    """The entry's abandon() method, to pass as `undo` to kvorum._client.steps.run(). None if `entry` is None.
 
     It is bound to this entry now, so that the undo cannot hit the entry of a later call.
     """

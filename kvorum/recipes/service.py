@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import threading
 
+from kvorum._client.interfaces import Keeper, SyncClient
+from kvorum._client.steps import Grant, Steps, logger, run
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed
-from kvorum.core.interfaces import Keeper, SyncClient
 from kvorum.core.lease import LeaseHandle
 from kvorum.errors import KvorumError
-from kvorum.recipes.steps import Grant, Steps, logger, run
 from kvorum.recipes.view import View
 from kvorum.recipes.writes import Write, end
 from kvorum.txn import Key, to_bytes

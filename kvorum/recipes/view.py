@@ -19,12 +19,12 @@ import time
 from collections.abc import Callable, Container, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import TYPE_CHECKING, Self, TypeVar, overload
 
-from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
-from kvorum._callbacks import report
+from kvorum._client.callbacks import report
+from kvorum._client.interfaces import SyncClient, SyncWatch
+from kvorum._connections import waiting as _waiting
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import KeyRefused
-from kvorum.core.interfaces import SyncClient, SyncWatch
 from kvorum.core.watch import WatchOptions
 from kvorum.core.watch_refusals import PATIENCE_SECONDS
 from kvorum.errors import Compacted, KvorumError, Refused

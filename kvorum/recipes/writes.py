@@ -22,11 +22,11 @@ import contextlib
 from time import monotonic
 from typing import Any
 
+from kvorum._client.interfaces import KeptLease
+from kvorum._client.steps import PAUSE_SECONDS, CallDeadline, Grant, Pause, Steps
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed
-from kvorum.core.interfaces import KeptLease
 from kvorum.errors import Ambiguous, Code, KvorumError, LeaseNotFound, Unavailable
-from kvorum.recipes.steps import PAUSE_SECONDS, CallDeadline, Grant, Pause, Steps
 
 __all__: list[str] = []
 

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from kvorum._iterators import guarded
+from kvorum._client.iterators import guarded
 from kvorum.core import browse
 from kvorum.core.api import Request
 from kvorum.core.browse import DiskUsage, History, Plan, Usage

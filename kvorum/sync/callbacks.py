@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kvorum._callbacks import report
-from kvorum.sync.wakeup import Mailbox, Worker
+from kvorum._client.callbacks import report
+from kvorum._client.wakeup import Mailbox, Worker
 
 __all__: list[str] = []
 

@@ -14,8 +14,9 @@ from typing import IO, TYPE_CHECKING, Concatenate, Protocol, Self, TypeVar, Unpa
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
+from kvorum._client.iterators import generator_function, guarded
+from kvorum._client.renewer import CALL_SECONDS
 from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
-from kvorum._iterators import generator_function, guarded
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
 from kvorum.core.api import Request
@@ -38,7 +39,6 @@ from kvorum.sync.engine import Engine
 from kvorum.sync.lease import Lease, LeaseKeeper
 from kvorum.sync.namespace import View
 from kvorum.sync.pipeline import Pipeline
-from kvorum.sync.renewer import CALL_SECONDS
 from kvorum.sync.snapshot import download
 from kvorum.sync.watch import WatchMethods
 from kvorum.sync.watch_thread import WatchThread

@@ -39,6 +39,7 @@ from collections.abc import Callable
 from time import monotonic
 
 from kvorum import errors
+from kvorum._client.wakeup import Bell, Poller
 from kvorum._connections.fallback import FallbackTransport
 from kvorum._connections.transport import FORKED
 from kvorum.core.call import Call
@@ -47,7 +48,6 @@ from kvorum.core.login import NEVER
 from kvorum.core.range_stream import Stream
 from kvorum.keys import Keyring
 from kvorum.sync import idle_engines
-from kvorum.sync.wakeup import Bell, Poller
 
 __all__: list[str] = []
 

@@ -19,9 +19,9 @@ import weakref
 from collections.abc import Callable
 from time import monotonic
 
-from kvorum._callbacks import report
+from kvorum._client.callbacks import report
+from kvorum._client.wakeup import Bell
 from kvorum._connections.transport import has_green_threads
-from kvorum.sync.wakeup import Bell
 
 __all__: list[str] = []
 

@@ -1,4 +1,4 @@
-"""Leases of the synchronous client. kvorum.sync.renewer keeps them alive.
+"""Leases of the synchronous client. kvorum._client.renewer keeps them alive.
 
     with client.lease(10) as lease:
         client.put("workers/ada", "here", lease=lease)
@@ -15,13 +15,14 @@ from time import monotonic
 from types import TracebackType
 from typing import Any
 
-from kvorum import _waiting, errors
+from kvorum import errors
+from kvorum._client.interfaces import RenewerClient, SyncClient
+from kvorum._client.renewer import Renewer
+from kvorum._client.workers import Workers
+from kvorum._connections import waiting as _waiting
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
-from kvorum.core.interfaces import RenewerClient, SyncClient
 from kvorum.core.lease import Cleanup, HeldLease, LeaseHandle, grant
-from kvorum.sync.renewer import Renewer
-from kvorum.sync.workers import Workers
 
 __all__ = ["Lease"]
 

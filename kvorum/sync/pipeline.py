@@ -18,10 +18,10 @@ from typing import Any, Concatenate, TypeVar, cast
 
 from kvorum import _deprecation
 from kvorum import etcd_pb2 as pb
+from kvorum._client.interfaces import SyncClient
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.call import Call
-from kvorum.core.interfaces import SyncClient
 
 __all__ = ["WINDOW", "Pending", "Pipeline"]
 

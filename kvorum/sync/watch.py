@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 from typing import Unpack
 
 from kvorum import _deprecation
+from kvorum._client.wakeup import Mailbox
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.watch import CLOSED, Delivery, State, Watch, WatchOptions
 from kvorum.errors import Code, KvorumError, Refused, WatchTimedOut
 from kvorum.results import Event, WatchResponse
-from kvorum.sync.wakeup import Mailbox
 from kvorum.sync.watch_thread import WatchThread
 from kvorum.txn import Key
 

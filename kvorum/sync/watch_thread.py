@@ -21,7 +21,8 @@ from time import monotonic
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._callbacks import report
+from kvorum._client.callbacks import report
+from kvorum._client.wakeup import Mailbox, Poller, Worker
 from kvorum._connections.transport import FORKED, WatchTransport
 from kvorum.core.api import Request
 from kvorum.core.channel import Channel
@@ -33,7 +34,6 @@ from kvorum.core.watch_doubts import is_verdict
 from kvorum.errors import KvorumError
 from kvorum.keys import Curve, Keyring
 from kvorum.sync.callbacks import CallbackThread
-from kvorum.sync.wakeup import Mailbox, Poller, Worker
 
 __all__: list[str] = []
 

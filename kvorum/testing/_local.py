@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator
 from typing import IO, Any
 
-from kvorum._shared.program import find_server
+from kvorum._client.program import find_server
 from kvorum.sync.client import Client
 
 LOG_LINES = 20

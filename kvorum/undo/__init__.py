@@ -16,9 +16,9 @@ from itertools import islice
 from typing import Unpack
 
 from kvorum import errors
-from kvorum._iterators import guarded
-from kvorum.core.interfaces import SyncClient
-from kvorum.recipes.steps import run
+from kvorum._client.interfaces import SyncClient
+from kvorum._client.iterators import guarded
+from kvorum._client.steps import run
 from kvorum.txn import Key
 from kvorum.undo.applying import Progress
 from kvorum.undo.backups import Path

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import Unpack
 
-from kvorum._iterators import guarded_async
-from kvorum.core.interfaces import AsyncClient
-from kvorum.recipes.aio.steps import run
+from kvorum._client.aio_steps import run
+from kvorum._client.interfaces import AsyncClient
+from kvorum._client.iterators import guarded_async
 from kvorum.txn import Key
 from kvorum.undo.applying import Progress
 from kvorum.undo.backups import Path

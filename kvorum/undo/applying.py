@@ -3,7 +3,7 @@
     check the whole range ──▶ [ record "pending" ──▶ transaction ──▶ record "done" ] ... ──▶ check ──▶ last transaction
 
 A plan has one row for each key (plan_file.py), and a batch is the rows that one transaction writes. A function that
-returns `Steps` is a generator: it yields requests, and a client sends it their responses (kvorum.recipes.steps).
+returns `Steps` is a generator: it yields requests, and a client sends it their responses (kvorum._client.steps).
 
 The comparisons alone guarantee that nobody's write is overwritten. The checks find changes to the other keys of the
 range, and find conflicts before anything is written. A run counts the writes of earlier runs only if they are still
@@ -26,8 +26,8 @@ from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Steps, WatchOnce
 from kvorum.core import api
-from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.undo import batches, leases
 from kvorum.undo.plan_file import UNWRITTEN, WRITTEN, Head, PlanFile, Row
 from kvorum.undo.planning import warn

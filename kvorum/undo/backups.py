@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING, Protocol
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Blocking, Steps
 from kvorum.core import changes
-from kvorum.recipes.steps import Blocking, Steps
 from kvorum.undo.reading import Pages
 from kvorum.undo.results import UndoError
 
 if TYPE_CHECKING:
-    from kvorum.backup.archive import Archive
-    from kvorum.backup.versions import Versions
+    from kvorum._shared.backup.archive import Archive
+    from kvorum.undo.archived_versions import Versions
 
 __all__: list[str] = []
 
@@ -32,7 +32,7 @@ _PAGE_BYTES = 1 << 20
 
 
 class State(Protocol):
-    """A range of keys at one revision of a backup (kvorum.backup.past). `cluster_id` is 0 if it is unknown."""
+    """A range of keys at one revision of a backup (kvorum._shared.backup.past). `cluster_id` is 0 if it is unknown."""
 
     @property
     def revision(self) -> int: ...
@@ -64,13 +64,13 @@ class ArchiveBackup:
     `identities` are the files with the private keys that decrypt it. `history` chooses one of its histories, by the
     number that `backup list` shows. A malformed number raises ValueError.
 
-    kvorum.backup is imported lazily, because most undos need no backup.
+    kvorum._shared.backup is imported lazily, because most undos need no backup.
     """
 
     def __init__(
         self, location: Path, identities: Iterable[Path], history: str | None, warn: Callable[[str], None]
     ) -> None:
-        from kvorum.backup import point
+        from kvorum._shared.backup import point
 
         self.location = os.fspath(location)
         self._identities = [os.fspath(path) for path in identities]
@@ -80,7 +80,7 @@ class ArchiveBackup:
 
     @contextmanager
     def _opened(self) -> Iterator[Archive]:
-        from kvorum.backup import archive, encryption, objects, point, store
+        from kvorum._shared.backup import archive, encryption, objects, point, store
 
         try:
             with store.open_store(self.location) as opened:
@@ -100,7 +100,7 @@ class ArchiveBackup:
     def read(
         self, start: bytes, end: bytes | None, revision: int | None, time: float | None, live: bytes
     ) -> Iterator[State]:
-        from kvorum.backup import past
+        from kvorum._shared.backup import past
 
         with (
             self._opened() as archive,
@@ -128,7 +128,8 @@ class ArchiveBackup:
 
         `live` is the ID of the running cluster's history, which is read if the archive has it and no other is chosen.
         """
-        from kvorum.backup import choice, point, versions
+        from kvorum._shared.backup import choice, point
+        from kvorum.undo import archived_versions as versions
 
         with self._opened() as archive:
             catalogue = archive.catalogue()
@@ -152,7 +153,7 @@ class SnapshotBackup:
     def read(
         self, start: bytes, end: bytes | None, revision: int | None, time: float | None, live: bytes
     ) -> Iterator[State]:
-        from kvorum.backup import past, point
+        from kvorum._shared.backup import past, point
 
         if revision is None:
             raise UndoError("neither the cluster nor a snapshot file knows the revision of that time: give a revision")

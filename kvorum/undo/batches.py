@@ -1,7 +1,7 @@
 """Packs the rows of a plan into transactions within the cluster's limits.
 
 A *row* is one key of an undo's plan, with the write that it needs. A function that returns `Steps` is a generator,
-which yields requests and gets their responses (kvorum.recipes.steps).
+which yields requests and gets their responses (kvorum._client.steps).
 
 Private (docs/reference/python.md).
 """
@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Steps
 from kvorum.core import api, auth
-from kvorum.recipes.steps import Steps
 from kvorum.undo.plan_file import Row
 from kvorum.undo.results import name
 from kvorum.wire import Method

@@ -1,7 +1,7 @@
 """Finds out whether the lease that a key had is still the same lease, and which keys belong to a live lease's owner.
 
 A `Row` says what an undo does with one key; `attached` is the lease that its write gives the key. A function that
-returns `Steps` is a generator that yields requests and is sent their responses (kvorum.recipes.steps).
+returns `Steps` is a generator that yields requests and is sent their responses (kvorum._client.steps).
 
 Private (docs/reference/python.md).
 """
@@ -12,8 +12,8 @@ import re
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Steps
 from kvorum.core import api, changes
-from kvorum.recipes.steps import Steps
 from kvorum.undo.plan_file import Row
 
 __all__: list[str] = []

@@ -1,7 +1,7 @@
 """Asks the cluster which revision it had at a time.
 
 A function that returns `Steps` is a generator. It yields each request, and the client that runs it sends back the
-response or throws the error into it (kvorum.recipes.steps).
+response or throws the error into it (kvorum._client.steps).
 
 Private (docs/reference/python.md).
 """
@@ -13,9 +13,9 @@ from collections.abc import Callable
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Steps
 from kvorum._shared import durations
 from kvorum.core import changes
-from kvorum.recipes.steps import Steps
 from kvorum.undo.reading import newest
 from kvorum.undo.results import UndoError
 

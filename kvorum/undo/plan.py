@@ -2,7 +2,7 @@
 
 An undo puts keys back to an earlier state, its *target*. Its *plan* lists the writes for that. The plan's file has a
 row for each key, and a *head* with the target and the progress. The *guarded* keys are those whose change by somebody
-else is a conflict. A method that returns Steps is a generator of requests for either client (kvorum.recipes.steps).
+else is a conflict. A method that returns Steps is a generator of requests for either client (kvorum._client.steps).
 
 Private (docs/reference/python.md).
 """
@@ -18,9 +18,9 @@ from typing import Literal, NamedTuple, Self, TypedDict
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum._iterators import guarded
+from kvorum._client.iterators import guarded
+from kvorum._client.steps import Steps
 from kvorum.core import api
-from kvorum.recipes.steps import Steps
 from kvorum.undo import batches, leases, planning, readable, reverting
 from kvorum.undo.applying import Applier, Guarded, Progress, count_changed_writes
 from kvorum.undo.backups import ArchiveBackup, Backup, Path, SnapshotBackup

@@ -2,7 +2,7 @@
 
 The *plan* is a file with one row for each key, which says what to do with it, and a *head* that describes the undo and
 is saved last. A function that returns `Steps` is a generator that yields requests and is sent their responses, so that
-either client can run it (kvorum.recipes.steps).
+either client can run it (kvorum._client.steps).
 
 Private (docs/reference/python.md).
 """
@@ -15,8 +15,8 @@ from dataclasses import dataclass
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Steps
 from kvorum.core import api
-from kvorum.recipes.steps import Steps
 from kvorum.undo import backups, batches, leases, moments
 from kvorum.undo.backups import Backup, State
 from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, PlanFile, Row

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Steps
 from kvorum.core import api
-from kvorum.recipes.steps import Steps
 from kvorum.undo.selection import Selection
 from kvorum.wire import Method
 

@@ -1,7 +1,7 @@
 """Reads a range at two revisions side by side, in key order and in bounded memory.
 
 A function that returns `Steps` is a generator that yields requests and receives their responses, so that both the
-synchronous and the asyncio client can run it (kvorum.recipes.steps).
+synchronous and the asyncio client can run it (kvorum._client.steps).
 
 Private (docs/reference/python.md).
 """
@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import NextPart, Steps
 from kvorum.core import api
-from kvorum.recipes.steps import NextPart, Steps
 from kvorum.undo.results import Difference
 from kvorum.undo.selection import Selection
 

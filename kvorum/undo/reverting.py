@@ -9,7 +9,7 @@ The exception is a key to which a later revision has written the content that it
 a write, so a client has set the value on purpose, and the key is a conflict.
 
 A plan has a *row* for each key. An *effect* is the net change that the chosen revisions have made to one key. A
-function that returns `Steps` is a generator, which yields requests and gets their responses (kvorum.recipes.steps).
+function that returns `Steps` is a generator, which yields requests and gets their responses (kvorum._client.steps).
 
 Private (docs/reference/python.md).
 """
@@ -24,8 +24,8 @@ from time import monotonic
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Steps, WatchOnce
 from kvorum.core.watch import WatchOptions
-from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.undo import backups, effects, planning
 from kvorum.undo.backups import State
 from kvorum.undo.effects import Effect, Effects, content

@@ -18,10 +18,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import layout, writer
-from kvorum.backup.archive import Archive
-from kvorum.backup.layout import Point, Position
-from kvorum.backup.store import open_store
+from kvorum._shared.backup import layout
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.layout import Point, Position
+from kvorum._shared.backup.store import open_store
+from kvorum.ctl.backup import writer
 from ops.bench import systems
 from ops.bench.backup import peak_mb
 from ops.bench.figures import Goal, Options, Row, Table

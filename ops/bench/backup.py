@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import kvorum
-from kvorum.backup.archive import Archive
-from kvorum.backup.store import open_store
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.store import open_store
 from ops.bench.bursts import BURST_PUTS, burst, put_requests
 from ops.bench.figures import Options, Row
 from ops.bench.order import in_turn

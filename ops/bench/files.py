@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from kvorum import Client, txn
-from kvorum.keyfiles.writing import FORMATS
+from kvorum.ctl.files.writing import FORMATS
 from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.systems import run_command, running
 

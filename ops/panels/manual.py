@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from kvorum.overview import thresholds as t
+from kvorum._shared.overview import thresholds as t
 
 _ALL, _PROMETHEUS, _ALERT = "all", "alert, tile", "alert"
 _ROWS = (
@@ -72,7 +72,7 @@ _ROWS = (
     ),
     ("FewFileDescriptors", f"A process uses more than {t.FILE_DESCRIPTORS_SHARE:.0%} of its file descriptors", _ALERT),
 )
-_NOTICE = "<!-- `make docs` generates this table from kvorum/overview/thresholds.py. -->"
+_NOTICE = "<!-- `make docs` generates this table from kvorum/_shared/overview/thresholds.py. -->"
 
 
 def with_table(page: str) -> str:

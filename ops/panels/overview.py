@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.runtime.call_counts import SLOW_METHODS
-from kvorum.overview import thresholds as t
+from kvorum._shared.overview import thresholds as t
 from ops.panels import queries as q
 from ops.panels.grafana import NO_DATA, dashboard, graph, row, tile
 from ops.panels.queries import named, quantile, rate

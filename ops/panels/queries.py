@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kvorum.overview import thresholds as t
+from kvorum._shared.overview import thresholds as t
 
 NAME = "kvorum_member_start_time_seconds"
 

@@ -1,6 +1,6 @@
 """ops/prometheus/rules.yml: rules_template.yml, with each <<NAME>> replaced.
 
-NAME is a threshold of kvorum/overview/thresholds.py, or a condition that the alerts share with the tiles.
+NAME is a threshold of kvorum/_shared/overview/thresholds.py, or a condition that the alerts share with the tiles.
 """
 
 from __future__ import annotations
@@ -9,11 +9,13 @@ import re
 import textwrap
 from pathlib import Path
 
-from kvorum.overview import thresholds
+from kvorum._shared.overview import thresholds
 from ops.panels import queries
 from ops.panels.grafana import scoped
 
-_NOTICE = "# Generated from ops/panels/rules_template.yml and kvorum/overview/thresholds.py by `make docs`.\n#\n"
+_NOTICE = (
+    "# Generated from ops/panels/rules_template.yml and kvorum/_shared/overview/thresholds.py by `make docs`.\n#\n"
+)
 _CONDITIONS = ("CERTIFICATE_DUE", "CLOCK_SKEW", "DAILY_FAILED", "DAILY_OVERDUE", "DISK_SHORT", "QUOTA_USED")
 _INDENT = " " * 12
 

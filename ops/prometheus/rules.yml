@@ -1,4 +1,4 @@
-# Generated from ops/panels/rules_template.yml and kvorum/overview/thresholds.py by `make docs`.
+# Generated from ops/panels/rules_template.yml and kvorum/_shared/overview/thresholds.py by `make docs`.
 #
 # Recording rules and alerts for kvorum. docs/monitoring.md has a section for each alert: what it means, and what to do.
 #

@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
-from kvorum.backup.archive import Archive
-from kvorum.backup.layout import Head, History, Point, Position, RecordedHash
-from kvorum.backup.store import open_store
-from kvorum.backup.writer import Writer
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.layout import Head, History, Point, Position, RecordedHash
+from kvorum._shared.backup.store import open_store
+from kvorum.ctl.backup.writer import Writer
 from kvorum.wire import Method
 from storage import proposal_format
 from storage.keyspace import Keyspace

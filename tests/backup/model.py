@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import layout
-from kvorum.backup.layout import History, Position, RecordedHash
-from kvorum.backup.objects import ObjectMissing, Store, StoredObject
-from kvorum.backup.streams import as_chunks
+from kvorum._shared.backup import layout
+from kvorum._shared.backup.layout import History, Position, RecordedHash
+from kvorum._shared.backup.objects import ObjectMissing, Store, StoredObject
+from kvorum._shared.backup.streams import as_chunks
 
 
 class Item(NamedTuple):

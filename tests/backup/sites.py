@@ -11,14 +11,14 @@ from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from kvorum.backup import layout, point
-from kvorum.backup.archive import Archive
-from kvorum.backup.layout import History
-from kvorum.backup.objects import ObjectExists, StoredObject, StoreError, StoreUnavailable
-from kvorum.backup.retention import Retention
-from kvorum.backup.writer import Writer
-from kvorum.backup_agent.agent import Agent, Policy
-from kvorum.backup_agent.metrics import BackupMetrics
+from kvorum._shared.backup import layout, point
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.layout import History
+from kvorum._shared.backup.objects import ObjectExists, StoredObject, StoreError, StoreUnavailable
+from kvorum.ctl.backup.agent.agent import Agent, Policy
+from kvorum.ctl.backup.agent.metrics import BackupMetrics
+from kvorum.ctl.backup.retention import Retention
+from kvorum.ctl.backup.writer import Writer
 from tests.backup.model import Item, MemoryStore, ModelCluster, ids_of
 
 SNAPSHOT_SECONDS, RETENTION_SECONDS = 40.0, 100.0
@@ -154,7 +154,7 @@ class World:
             ids += [id for change in reading.changes() for id in ids_of(change)]
             return next(site for site in self.sites if site.history == reading.chain.snapshot.history.id), ids
 
-        with patch("kvorum.backup.point.SnapshotCopy", database):
+        with patch("kvorum._shared.backup.point.SnapshotCopy", database):
             return point.read(archive, target, consume, lambda _: None)
 
     def restore(self) -> Site:

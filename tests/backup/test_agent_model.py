@@ -16,14 +16,14 @@ from random import Random
 import pytest
 
 from kvorum import errors
-from kvorum.backup import layout
-from kvorum.backup.archive import Archive, Chain, DamagedPiece
-from kvorum.backup.objects import StoreUnavailable
-from kvorum.backup.retention import Retention
-from kvorum.backup.writer import Writer
-from kvorum.backup_agent import agent
-from kvorum.backup_agent.agent import Agent, Policy
-from kvorum.backup_agent.metrics import BackupMetrics
+from kvorum._shared.backup import layout
+from kvorum._shared.backup.archive import Archive, Chain, DamagedPiece
+from kvorum._shared.backup.objects import StoreUnavailable
+from kvorum.ctl.backup.agent import agent
+from kvorum.ctl.backup.agent.agent import Agent, Policy
+from kvorum.ctl.backup.agent.metrics import BackupMetrics
+from kvorum.ctl.backup.retention import Retention
+from kvorum.ctl.backup.writer import Writer
 from tests.backup.model import MemoryStore, ModelCluster, ids_of
 
 SNAPSHOT_SECONDS, RETENTION_SECONDS = 15.0, 25.0

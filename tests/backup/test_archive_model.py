@@ -11,11 +11,11 @@ from itertools import combinations
 
 import pytest
 
-from kvorum.backup import layout, point
-from kvorum.backup.point import Target
-from kvorum.backup.retention import Retention, SteadyClock
-from kvorum.backup.writer import DATED_HEAD_SECONDS
-from kvorum.backup_agent.agent import CHECK_SECONDS
+from kvorum._shared.backup import layout, point
+from kvorum._shared.backup.point import Target
+from kvorum.ctl.backup.agent.agent import CHECK_SECONDS
+from kvorum.ctl.backup.retention import Retention, SteadyClock
+from kvorum.ctl.backup.writer import DATED_HEAD_SECONDS
 from tests.backup.sites import REFUSALS, RETENTION_SECONDS, SNAPSHOT_SECONDS, Site, World
 
 EXPIRY_SECONDS = 3 * DATED_HEAD_SECONDS + RETENTION_SECONDS + SNAPSHOT_SECONDS

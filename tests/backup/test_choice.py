@@ -15,14 +15,14 @@ from cluster.cli import main
 from cluster.datadir.restore import verify_archive
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import choice, layout, past, point
-from kvorum.backup.archive import Archive
-from kvorum.backup.layout import Head, History, Point, Position
-from kvorum.backup.point import ExactPoint, Target
-from kvorum.backup.retention import Retention
-from kvorum.backup.store import open_store
-from kvorum.backup.writer import Writer
-from kvorum.ctl import history as history_command
+from kvorum._shared.backup import choice, layout, past, point
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.layout import Head, History, Point, Position
+from kvorum._shared.backup.point import ExactPoint, Target
+from kvorum._shared.backup.store import open_store
+from kvorum.ctl.backup.retention import Retention
+from kvorum.ctl.backup.writer import Writer
+from kvorum.ctl.history import history as history_command
 from kvorum.ctl.main import cli
 from tests.backup.archived import Archived
 from tests.backup.damage import flip

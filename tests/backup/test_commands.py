@@ -15,22 +15,22 @@ import pytest
 from cluster.cli import main
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import encryption
-from kvorum.backup.archive import Archive, ArchiveError
-from kvorum.backup.store import open_store
-from kvorum.backup.writer import Writer
-from kvorum.backup_agent.agent import Agent, Policy
-from kvorum.backup_agent.metrics import BackupMetrics
-from kvorum.ctl import backup_verify
-from kvorum.ctl.errors import Failure
-from kvorum.ctl.parameter_types import Duration
+from kvorum._shared.backup import encryption
+from kvorum._shared.backup.archive import Archive, ArchiveError
+from kvorum._shared.backup.store import open_store
+from kvorum.ctl.backup import verify as backup_verify
+from kvorum.ctl.backup.agent.agent import Agent, Policy
+from kvorum.ctl.backup.agent.metrics import BackupMetrics
+from kvorum.ctl.backup.writer import Writer
+from kvorum.ctl.base.errors import Failure
+from kvorum.ctl.base.parameter_types import Duration
 from tests.conftest import environment
 from tests.releases import archives
 from tests.timing import HANG_SECONDS
 
 SIGNALS = """
 from signal import SIGINT, SIGTERM, raise_signal
-from kvorum.ctl.backup import _stop_signals
+from kvorum.ctl.backup.commands import _stop_signals
 
 with _stop_signals() as received:
     for number in (SIGTERM, SIGTERM, SIGINT, SIGINT):

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from kvorum.backup.writer import SAMPLE_BYTES, gzipped
+from kvorum.ctl.backup.writer import SAMPLE_BYTES, gzipped
 
 NOISE = random.Random(1).randbytes(4 * SAMPLE_BYTES)
 TEXT = b"0123456789abcdef" * (SAMPLE_BYTES // 4)

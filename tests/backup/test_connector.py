@@ -7,8 +7,8 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from kvorum import errors
-from kvorum.backup_agent import connector
-from kvorum.backup_agent.connector import Connector
+from kvorum.ctl.backup.agent import connector
+from kvorum.ctl.backup.agent.connector import Connector
 
 
 @pytest.fixture

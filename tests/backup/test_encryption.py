@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
-from kvorum.backup.encryption import (
+from kvorum._shared.backup.encryption import (
     DamagedCiphertext,
     EncryptionError,
     WrongIdentity,
@@ -24,8 +24,8 @@ from kvorum.backup.encryption import (
     load_identities,
     load_recipients,
 )
-from kvorum.backup.objects import MissingExtra
-from kvorum.backup.streams import CHUNK_BYTES, as_file
+from kvorum._shared.backup.objects import MissingExtra
+from kvorum._shared.backup.streams import CHUNK_BYTES, as_file
 from kvorum.ctl.main import main as kvorumctl
 
 AGE_CHUNK = 1 << 16
@@ -123,7 +123,7 @@ def test_a_failing_source_propagates_and_leaves_no_valid_file(key: Key) -> None:
 
 @pytest.mark.integration
 def test_a_program_exits_with_an_unfinished_stream(key: Key) -> None:
-    program = "from kvorum.backup.encryption import *; import itertools, sys\n"
+    program = "from kvorum._shared.backup.encryption import *; import itertools, sys\n"
     program += "stream = encrypt(itertools.repeat(b'x'), load_recipients(sys.argv[1:])); next(stream)"
     subprocess.run([sys.executable, "-c", program, key.recipient], check=True, timeout=120)
 

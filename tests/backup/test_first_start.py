@@ -17,8 +17,8 @@ from cluster.datadir.decision import Action, decide
 from cluster.datadir.observation import observe_node
 from cluster.datadir.restore import first_start, from_snapshot
 from cluster.runtime.exits import Exit
-from kvorum.backup import encryption
-from kvorum.backup.targets import Target, request_digest
+from kvorum._shared.backup import encryption
+from kvorum._shared.backup.targets import Target, request_digest
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.backup.archived import Archived, State, state_of

@@ -10,8 +10,8 @@ import pytest
 from cluster.datadir.restore import from_archive
 from cluster.datadir.restore.from_snapshot import Options
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import point
-from kvorum.backup.point import Target
+from kvorum._shared.backup import point
+from kvorum._shared.backup.point import Target
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.mvcc import range_tombstones

@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from kvorum.backup_agent.metrics import CONNECTIONS_MAX, BackupMetrics, serve
+from kvorum.ctl.backup.agent.metrics import CONNECTIONS_MAX, BackupMetrics, serve
 
 
 def get(port: int, path: str) -> tuple[int, str]:
@@ -50,7 +50,7 @@ def test_readyz_names_the_cause() -> None:
 
 
 def test_idle_connections_beyond_the_limit_do_not_block_a_scrape(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.backup_agent.metrics.HEAD_SECONDS_MAX", 600)
+    monkeypatch.setattr("kvorum.ctl.backup.agent.metrics.HEAD_SECONDS_MAX", 600)
     with serve(BackupMetrics(), "127.0.0.1:0") as port, ExitStack() as stack:
         idle = [stack.enter_context(socket.create_connection(("127.0.0.1", port), 60)) for _ in range(CONNECTIONS_MAX)]
         assert get(port, "/metrics")[0] == 200

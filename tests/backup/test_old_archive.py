@@ -7,14 +7,14 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum.backup import directory, layout, point, s3
-from kvorum.backup.archive import Archive, ArchiveError
-from kvorum.backup.layout import RecordedHash
-from kvorum.backup.point import Target
-from kvorum.backup.retention import Retention
-from kvorum.backup.store import open_store
-from kvorum.backup.writer import Writer
-from kvorum.backup_agent.agent import Agent, Policy
+from kvorum._shared.backup import directory, layout, point, s3
+from kvorum._shared.backup.archive import Archive, ArchiveError
+from kvorum._shared.backup.layout import RecordedHash
+from kvorum._shared.backup.point import Target
+from kvorum._shared.backup.store import open_store
+from kvorum.ctl.backup.agent.agent import Agent, Policy
+from kvorum.ctl.backup.retention import Retention
+from kvorum.ctl.backup.writer import Writer
 from tests.backup import sites
 from tests.backup.fake_s3 import Blob
 from tests.backup.model import MemoryStore
@@ -27,7 +27,7 @@ INTERVAL = sites.SNAPSHOT_SECONDS
 @pytest.fixture(autouse=True)
 def keep_everything(monkeypatch):
     monkeypatch.setattr(sites, "RETENTION_SECONDS", 1e5)
-    monkeypatch.setattr("kvorum.backup.choice.time", Mock(time=lambda: 3e9))
+    monkeypatch.setattr("kvorum._shared.backup.choice.time", Mock(time=lambda: 3e9))
 
 
 def aged(intervals):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.backup import past, point
+from kvorum._shared.backup import past, point
 from storage.snapshot import export
 from tests.storage.trial import scale_down
 from tests.support.filled_stores import random_writes

@@ -14,9 +14,9 @@ from google.protobuf.message import Message
 from cluster.datadir.restore import from_archive, verify_archive
 from cluster.datadir.restore.from_snapshot import Options
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.backup import past, point
+from kvorum._shared.backup.point import ExactPoint, Reading, Target
 from kvorum._shared.bbolt import Database
-from kvorum.backup import past, point
-from kvorum.backup.point import ExactPoint, Reading, Target
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.mvcc.reads import run_steps

@@ -7,11 +7,11 @@ import time
 import pytest
 
 from kvorum import errors
-from kvorum.backup.objects import StoreError
-from kvorum.backup.writer import DATED_HEAD_SECONDS, HEAD_SECONDS
-from kvorum.backup_agent.failures import Failures
-from kvorum.backup_agent.metrics import BackupMetrics
-from kvorum.backup_agent.readiness import LATE_SECONDS, Readiness
+from kvorum._shared.backup.objects import StoreError
+from kvorum.ctl.backup.agent.failures import Failures
+from kvorum.ctl.backup.agent.metrics import BackupMetrics
+from kvorum.ctl.backup.agent.readiness import LATE_SECONDS, Readiness
+from kvorum.ctl.backup.writer import DATED_HEAD_SECONDS, HEAD_SECONDS
 from tests.backup.sites import World
 
 

@@ -17,7 +17,7 @@ from cluster.cli import main
 from cluster.datadir.restore import verify_archive
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import encryption, past, point
+from kvorum._shared.backup import encryption, past, point
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.backup.archived import START, Archived, State, state_of

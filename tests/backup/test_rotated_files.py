@@ -9,10 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum.backup_agent import rotated_files, rotation
-from kvorum.backup_agent.rotation import Rotation
-from kvorum.backup_agent.space import MemberSpace, Need
-from kvorum.ctl import snapshot
+from kvorum.ctl.backup import rotated_files, rotation, snapshot
+from kvorum.ctl.backup.rotation import Rotation
+from kvorum.ctl.backup.space import MemberSpace, Need
 from tests.client.snapshot_files import KV, written
 from tests.slips.bystander import Bystander
 

@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 import trustme
 
-from kvorum.backup import layout, s3
-from kvorum.backup.objects import MissingExtra, ObjectExists, ObjectMissing, StoreError, StoreUnavailable
-from kvorum.backup.s3 import S3Store, part_bytes
-from kvorum.backup.s3_client import Patience
-from kvorum.backup.store import open_store
+from kvorum._shared.backup import layout, s3
+from kvorum._shared.backup.objects import MissingExtra, ObjectExists, ObjectMissing, StoreError, StoreUnavailable
+from kvorum._shared.backup.s3 import S3Store, part_bytes
+from kvorum._shared.backup.s3_client import Patience
+from kvorum._shared.backup.store import open_store
 from tests.backup.fake_s3 import ACCESS_KEY, BUCKET, SECRET_KEY, Blob, FakeS3, Fault, Request, Upload, error
 from tests.backup.s3 import fake_s3, point_at, raw_client, seaweed  # noqa: F401
 from tests.backup.seaweed import FaultyProxy
@@ -204,7 +204,7 @@ def test_replaced_credentials_are_read_again(server: FakeS3, monkeypatch: pytest
 
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "")
     monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(tmp_path / "keys"))
-    monkeypatch.setattr("kvorum.backup.s3_client.RENEW_SECONDS", 0)
+    monkeypatch.setattr("kvorum._shared.backup.s3_client.RENEW_SECONDS", 0)
     rotate(ACCESS_KEY)
     with S3Store(server.location, PATIENT) as store:
         monkeypatch.setattr("tests.backup.fake_s3.ACCESS_KEY", "dummy-new-key")

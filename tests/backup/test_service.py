@@ -12,12 +12,12 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.backup.archive import Archive
-from kvorum.backup.objects import StoreError, StoreUnavailable
-from kvorum.backup.store import open_store
-from kvorum.backup_agent import service, source
-from kvorum.backup_agent.metrics import BackupMetrics
-from kvorum.backup_agent.service import Service, await_archive
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.objects import StoreError, StoreUnavailable
+from kvorum._shared.backup.store import open_store
+from kvorum.ctl.backup.agent import service, source
+from kvorum.ctl.backup.agent.metrics import BackupMetrics
+from kvorum.ctl.backup.agent.service import Service, await_archive
 from tests.backup.model import MemoryStore
 
 

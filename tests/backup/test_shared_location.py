@@ -4,11 +4,11 @@ import os
 
 import pytest
 
-from kvorum.backup import layout
-from kvorum.backup.archive import ArchiveError
-from kvorum.backup.retention import Retention
-from kvorum.backup.store import open_store
-from kvorum.backup.writer import Writer
+from kvorum._shared.backup import layout
+from kvorum._shared.backup.archive import ArchiveError
+from kvorum._shared.backup.store import open_store
+from kvorum.ctl.backup.retention import Retention
+from kvorum.ctl.backup.writer import Writer
 from tests.backup.archived import Archived
 from tests.slips.bystander import Bystander
 

@@ -6,9 +6,9 @@ from contextlib import closing
 
 import pytest
 
+from kvorum._shared.backup import snapshot_copy
+from kvorum._shared.backup.snapshot_copy import Blocks, SnapshotCopy
 from kvorum._shared.bbolt import Damaged, Database
-from kvorum.backup import snapshot_copy
-from kvorum.backup.snapshot_copy import Blocks, SnapshotCopy
 from storage.snapshot import bolt
 from tests.datadir.databases import value
 

@@ -1,11 +1,11 @@
-"""The agent finds a snapshot's position whatever the sizes of the values (kvorum/backup/snapshot_scan.py)."""
+"""The agent finds a snapshot's position whatever the sizes of the values (kvorum/ctl/backup/agent/snapshot_scan.py)."""
 
 import random
 
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum.backup.snapshot_scan import SnapshotScan
+from kvorum.ctl.backup.agent.snapshot_scan import SnapshotScan
 from storage import proposal_format
 from storage.keyspace import Keyspace
 from storage.snapshot import export

@@ -11,15 +11,15 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.backup.objects import StoreUnavailable
-from kvorum.backup.retention import Retention
-from kvorum.backup.store import open_store
-from kvorum.backup_agent import space as spaces
-from kvorum.backup_agent.rotation import Rotation
-from kvorum.backup_agent.space import MemberSpace, Need, need_of
-from kvorum.overview.diagnosis import problems
-from kvorum.overview.roster import Entry, Roster
-from kvorum.overview.survey import Survey
+from kvorum._shared.backup.objects import StoreUnavailable
+from kvorum._shared.backup.store import open_store
+from kvorum._shared.overview.diagnosis import problems
+from kvorum._shared.overview.roster import Entry, Roster
+from kvorum._shared.overview.survey import Survey
+from kvorum.ctl.backup import space as spaces
+from kvorum.ctl.backup.retention import Retention
+from kvorum.ctl.backup.rotation import Rotation
+from kvorum.ctl.backup.space import MemberSpace, Need, need_of
 from storage.sizes.disk import DiskSizes, rewrite_bytes
 from tests.backup.archived import Archived
 from tests.client.snapshot_files import SAMPLE

@@ -1,4 +1,4 @@
-"""The contract of kvorum.backup.store, for every kind of store, and what is special about directories."""
+"""The contract of kvorum._shared.backup.store, for every kind of store, and what is special about directories."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from threading import Barrier
 
 import pytest
 
-from kvorum.backup import s3
-from kvorum.backup.directory import PARTIAL_PREFIX
-from kvorum.backup.objects import ObjectExists, ObjectMissing, Store, StoreError, StoreUnavailable
-from kvorum.backup.store import open_store
-from kvorum.backup.streams import CHUNK_BYTES
+from kvorum._shared.backup import s3
+from kvorum._shared.backup.directory import PARTIAL_PREFIX
+from kvorum._shared.backup.objects import ObjectExists, ObjectMissing, Store, StoreError, StoreUnavailable
+from kvorum._shared.backup.store import open_store
+from kvorum._shared.backup.streams import CHUNK_BYTES
 from tests.backup.s3 import fake_s3, seaweed  # noqa: F401
 from tests.support.children import Child
 
@@ -205,7 +205,7 @@ def test_a_vanished_directory_is_not_an_empty_archive(store: Store) -> None:
 
 
 def test_only_the_partial_file_of_a_dead_writer_is_cleaned_up(store: Store) -> None:
-    program = "import sys; from kvorum.backup.store import open_store\n"
+    program = "import sys; from kvorum._shared.backup.store import open_store\n"
     program += "open_store(sys.argv[1]).put('a', iter(lambda: input('writing'), None))"
     command = [sys.executable, "-c", program, store.location]
     with Child(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum.backup import versions
+from kvorum.undo import archived_versions as versions
 from tests.backup.archived import Archived
 from tests.storage.trial import scale_down
 

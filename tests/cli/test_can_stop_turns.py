@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.cli import can_stop, interruption
-from kvorum.overview.quorum import Answer, Verdict
+from kvorum._shared.overview.quorum import Answer, Verdict
 
 
 class SlowMember:

@@ -11,7 +11,7 @@ from cluster.config import sources
 from cluster.config.groups import GROUPS
 from cluster.config.settings import SETTINGS
 from cluster.runtime.exits import Exit
-from kvorum.ctl import environment
+from kvorum.ctl.base import environment
 from kvorum.ctl.main import main as kvorumctl
 
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from kvorum.ctl import advice
+from kvorum.ctl.base import advice
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import check, load
+from kvorum.ctl.cluster import check, load
 from kvorum.wire import Method, Record
 from tests.backup.archived import Archived
 from tests.client.fake import Answer, FakeNode, Store

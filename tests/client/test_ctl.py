@@ -23,7 +23,10 @@ import pytest
 
 from kvorum import __version__, errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import cluster, environment, main, member, passwords, targets
+from kvorum.ctl import main
+from kvorum.ctl.base import environment, passwords
+from kvorum.ctl.cluster import maintenance as cluster
+from kvorum.ctl.cluster import member, targets
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
 from tests.support.children import Child

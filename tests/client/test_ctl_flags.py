@@ -13,10 +13,14 @@ from typing import Any
 import click
 import pytest
 
-from kvorum.ctl import archives, kv, main, options, watch
-from kvorum.ctl.environment import etcdctl_endpoints, meant_for_kvorumctl, unused
-from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Settings
+from kvorum.ctl import main
+from kvorum.ctl.base import options
+from kvorum.ctl.base.environment import etcdctl_endpoints, meant_for_kvorumctl, unused
+from kvorum.ctl.base.errors import Exit, Failure
+from kvorum.ctl.base.options import Settings
+from kvorum.ctl.history import archives
+from kvorum.ctl.kv import commands as kv
+from kvorum.ctl.kv import watch
 from kvorum.undo import plan
 from tests.client.fake import CLUSTER, FakeNode
 from tests.support.ctl import Start, Stream, ctl
@@ -75,12 +79,12 @@ def test_a_flag_that_is_parsed_and_never_read_is_noticed(monkeypatch: pytest.Mon
 def test_every_global_flag_is_read_or_refused() -> None:
     read = {
         node.attr
-        for path in Path(main.__file__).parent.glob("*.py")
+        for path in Path(main.__file__).parent.rglob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") in ("self", "settings")
     }
     flags = [param for param in main.cli.params if param.name != "version"]
-    kept = {param.name for param in flags if param.callback.__module__ != "kvorum.ctl.unsupported_flags"}
+    kept = {param.name for param in flags if param.callback.__module__ != "kvorum.ctl.base.unsupported_flags"}
     kept -= {*options._WITHOUT_TLS, *options._protocols.__code__.co_consts}  # these become `protocols`
     derived = {"protocols", "has_command_timeout"}
     assert kept | derived == {field.name for field in fields(Settings) if not field.name.startswith("_")}
@@ -229,7 +233,7 @@ def test_repeated_endpoints_are_joined(start: Start) -> None:
 
 
 def test_the_variable_for_cluster_works(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.ctl.targets.STARTING_SECONDS", 0.0)
+    monkeypatch.setattr("kvorum.ctl.cluster.targets.STARTING_SECONDS", 0.0)
     assert "member b2 has never started" in run("ETCDCTL_CLUSTER=true endpoint status")[2]
     assert run("ETCDCTL_CLUSTER=true endpoint status --cluster=false")[0] == 0
 

@@ -1,4 +1,4 @@
-"""Go's formats (kvorum.ctl.go_format) and the syntax of a transaction (kvorum.ctl.txn_parser)."""
+"""Go's formats (kvorum.ctl.base.go_format) and the syntax of a transaction (kvorum.ctl.kv.txn_parser)."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from hypothesis import strategies as st
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared import durations
-from kvorum.ctl import go_format, txn_parser
-from kvorum.ctl.errors import Failure
-from kvorum.ctl.kv import operation
-from kvorum.ctl.parameter_types import Duration
+from kvorum.ctl.base import go_format
+from kvorum.ctl.base.errors import Failure
+from kvorum.ctl.base.parameter_types import Duration
+from kvorum.ctl.kv import txn_parser
+from kvorum.ctl.kv.commands import operation
 
 
 @pytest.mark.parametrize(

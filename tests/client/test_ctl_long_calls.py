@@ -1,4 +1,4 @@
-"""kvorumctl waits for work on the whole store while the member responds (kvorum/ctl/long_calls.py)."""
+"""kvorumctl waits for work on the whole store while the member responds (kvorum/ctl/base/long_calls.py)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ import pytest
 
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import long_calls, main
+from kvorum.ctl import main
+from kvorum.ctl.base import long_calls
 from kvorum.wire import Kind, Method, Record
 from tests.client.fake import Answer, FakeNode
 from tests.support.ctl import ctl

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import targets, top
+from kvorum.ctl.cluster import targets, top
 from kvorum.wire import PROTOCOL, Method, Record
 from tests.client.fake import CLUSTER, Answer, Store
 from tests.support.ctl import Start, ctl

@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum import errors
-from kvorum.ctl import saved_plans, undo
-from kvorum.ctl.errors import Failure
+from kvorum.ctl.base.errors import Failure
+from kvorum.ctl.history import saved_plans, undo
 from kvorum.undo.revisions import Revisions
 
 

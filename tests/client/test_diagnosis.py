@@ -7,9 +7,9 @@ import pytest
 from cluster.apply.proposer.store_health import DAMAGED
 from cluster.apply.strain import LIMITS
 from kvorum import etcd_pb2 as pb
-from kvorum.overview.diagnosis import Problem, problems
-from kvorum.overview.quorum import spare_voters
-from kvorum.overview.survey import Seen, Survey
+from kvorum._shared.overview.diagnosis import Problem, problems
+from kvorum._shared.overview.quorum import spare_voters
+from kvorum._shared.overview.survey import Seen, Survey
 from tests.support.surveys import DISK, GB, seen
 
 

@@ -27,8 +27,8 @@ from kvorum.core.watch import State, Watch
 from kvorum.core.watch_channel import WatchChannel
 from kvorum.core.watch_doubts import is_verdict
 from kvorum.core.watch_refusals import PATIENCE_SECONDS
-from kvorum.migration.detection import serves_grpc
-from kvorum.migration.urls import Url
+from kvorum.ctl.migration.detection import serves_grpc
+from kvorum.ctl.migration.urls import Url
 from tests.client import harness as calls
 from tests.client.watch_harness import CLUSTER, Harness
 from tests.support import shared_name

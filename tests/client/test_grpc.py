@@ -16,10 +16,10 @@ import pytest
 import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum._connections.grpc.bridge import Bridge
-from kvorum._waiting import Wakeup
+from kvorum._connections.waiting import Wakeup
+from kvorum._shared.overview.addresses import addresses
 from kvorum.core.client_urls import ClientUrl, NativeFirst
-from kvorum.ctl.protocols import Protocols
-from kvorum.overview.addresses import addresses
+from kvorum.ctl.base.protocols import Protocols
 from tests.support.ctl import ctl
 from tests.support.relay import Relay
 from tests.timing import HANG_SECONDS
@@ -144,9 +144,8 @@ def test_a_given_token_is_sent_and_not_shown(server):
 
 
 def test_a_native_command_does_not_import_the_transport():
-    program = (
-        "import sys, kvorum.ctl.main, kvorum.ctl.kv; print({'h2', 'kvorum._connections.grpc'} & sys.modules.keys())"
-    )
+    program = "import sys, kvorum.ctl.main, kvorum.ctl.kv.commands\n"
+    program += "print({'h2', 'kvorum._connections.grpc'} & sys.modules.keys())"
     assert subprocess.check_output([sys.executable, "-c", program]) == b"set()\n"
 
 

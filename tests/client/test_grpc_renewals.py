@@ -10,7 +10,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._connections.grpc.renewals import RENEWALS_MAX
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
-from kvorum.migration.stores import call_all
+from kvorum.ctl.migration.stores import call_all
 from kvorum.sync.client import Client
 from tests.client.http2_peer import GRPC, Peer
 from tests.timing import HANG_SECONDS

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum import etcd_pb2 as pb
-from kvorum.json_codec import BadJson, JsonSplitter, message_of, quoted, text_of
+from kvorum._shared.json_codec import BadJson, JsonSplitter, message_of, quoted, text_of
 
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1) | st.just(0)
 KV = st.builds(

@@ -6,7 +6,7 @@ import pytest
 
 import kvorum
 import kvorum.aio
-from kvorum.backup import encryption
+from kvorum._shared.backup import encryption
 from kvorum.keys import Curve
 
 MARK = "Zq81xW4e"

@@ -8,7 +8,7 @@ import pytest
 from zmq.auth import create_certificates, load_certificate
 
 import kvorum
-from kvorum.ctl.options import Settings
+from kvorum.ctl.base.options import Settings
 from kvorum.keys import Curve, Keyring
 
 

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.values import kubernetes, view
-from kvorum._shared.values.difference import difference
+from kvorum.ctl.values import kubernetes, view
+from kvorum.ctl.values.difference import difference
 
 VALUES = {path.stem: path.read_bytes() for path in (Path(__file__).parent / "kubernetes_values").iterdir()}
 

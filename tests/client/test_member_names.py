@@ -6,8 +6,8 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from kvorum.ctl import main
-from kvorum.ctl.errors import Failure
-from kvorum.ctl.member_names import member_id
+from kvorum.ctl.base.errors import Failure
+from kvorum.ctl.cluster.member_names import member_id
 from tests.support.ctl import ctl
 
 NAMES = {0xA1: "node1", 0xB2: "a1", 0xC3: "db1", 0xD4: "twin", 0xE5: "twin", 0xF6: ""}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
-from kvorum.ctl import mirror
+from kvorum.ctl.migration import mirror
 
 
 def put(key: str, size: int = 1) -> pb.RequestOp:

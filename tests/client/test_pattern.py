@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum._shared.values.pattern import Pattern
+from kvorum.ctl.values.pattern import Pattern
 
 
 @pytest.mark.parametrize(

@@ -221,8 +221,8 @@ def defaults(server, closed_port, monkeypatch):
         monkeypatch.setattr(f"kvorum.{module}.DEFAULT_ENDPOINT", closed_port)
     for module in ("core.protocols", "ctl.protocols", "ctl.options"):
         monkeypatch.setattr(f"kvorum.{module}.DEFAULT_CLIENT_PORT", server.secure)
-    monkeypatch.setattr("kvorum.ctl.environment.of_this_member", lambda _: {})
-    monkeypatch.setattr("kvorum.ctl.options.Endpoints.convert", lambda *_: [closed_port])
+    monkeypatch.setattr("kvorum.ctl.base.environment.of_this_member", lambda _: {})
+    monkeypatch.setattr("kvorum.ctl.base.options.Endpoints.convert", lambda *_: [closed_port])
 
 
 @pytest.mark.usefixtures("defaults")
@@ -270,7 +270,7 @@ def test_with_a_tls_variable_another_machine_is_not_reached_in_plain_text(files,
         raise ValueError("not connected")
 
     monkeypatch.setenv(variable, files.ca_file)
-    monkeypatch.setattr("kvorum.ctl.options.Client", record)
+    monkeypatch.setattr("kvorum.ctl.base.options.Client", record)
     err = ctl("--endpoints=db.test:2381", "get", "a")[2].decode()
     assert (chosen, f"{variable} asks for TLS" in err) == ([], True)
     for endpoint in ("db.test:12381", err.split()[-1]):

@@ -6,8 +6,8 @@ import itertools
 
 import pytest
 
-from kvorum.overview.quorum import Answer, can_stop
-from kvorum.overview.survey import Survey
+from kvorum._shared.overview.quorum import Answer, can_stop
+from kvorum._shared.overview.survey import Survey
 from tests.support.surveys import seen
 
 

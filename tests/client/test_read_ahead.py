@@ -18,10 +18,10 @@ import kvorum.aio
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._shared import window
-from kvorum.backup_agent import source
 from kvorum.core.ending import ClientClosed
 from kvorum.core.read_ahead import ReadAhead
 from kvorum.core.snapshot import SnapshotReader
+from kvorum.ctl.backup.agent import source
 from kvorum.wire import PROTOCOL, Method
 from tests.client.fake import CLUSTER, FakeNode
 

@@ -109,8 +109,8 @@ def network(monkeypatch):
     network = Network()
     monkeypatch.setattr("kvorum.recipes.writes.PAUSE_SECONDS", 0)
     monkeypatch.setattr("kvorum.recipes.queue._claims", {})  # each network begins with the same lease IDs
-    monkeypatch.setattr("kvorum.recipes.steps._watch_once", network.watch_once)
-    monkeypatch.setattr("kvorum.recipes.aio.steps._watch_once", coroutine(network.watch_once))
+    monkeypatch.setattr("kvorum._client.steps._watch_once", network.watch_once)
+    monkeypatch.setattr("kvorum._client.aio_steps._watch_once", coroutine(network.watch_once))
     return network
 
 

@@ -20,11 +20,11 @@ import pytest
 
 from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import WatchOnce
 from kvorum.core import api
 from kvorum.core.lease import Cleanup, HeldLease, LeaseHandle
 from kvorum.recipes import aio
 from kvorum.recipes.queue import is_lock_value
-from kvorum.recipes.steps import WatchOnce
 from kvorum.wire import METHODS
 from tests.seeds import fixed_or_new
 from tests.support.stores import Store
@@ -270,7 +270,7 @@ def play(scene: Scene, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(seed)
     with monkeypatch.context() as patch:
         patch.setattr("kvorum.recipes.writes.PAUSE_SECONDS", 0)
-        patch.setattr("kvorum.recipes.aio.steps._watch_once", world.watch_once)
+        patch.setattr("kvorum._client.aio_steps._watch_once", world.watch_once)
         patch.setattr("kvorum.recipes.queue._random_suffix", lambda: b"-%x" % world.random.getrandbits(64))
         try:
             asyncio.run(scene(world))

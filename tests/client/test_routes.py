@@ -15,6 +15,7 @@ import kvorum
 import kvorum.aio
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
+from kvorum._client.wakeup import Mailbox
 from kvorum._connections import resolver
 from kvorum.core.channel import DIAL_SECONDS
 from kvorum.core.endpoints import REDIAL_SECONDS, Endpoints
@@ -22,7 +23,6 @@ from kvorum.core.probe import PROBE_SECONDS
 from kvorum.core.watch import RESPONSE_BYTES, State, Watch
 from kvorum.core.watch_channel import PROGRESS_SECONDS, WatchChannel
 from kvorum.core.watch_routes import FALLBACK_SECONDS
-from kvorum.sync.wakeup import Mailbox
 from kvorum.wire import Kind, Method
 from tests.client import harness as calls
 from tests.client.fake import FakeNode

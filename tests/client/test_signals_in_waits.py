@@ -9,9 +9,9 @@ import time
 
 import pytest
 
-from kvorum import _waiting
+from kvorum._client.wakeup import Mailbox
+from kvorum._connections import waiting as _waiting
 from kvorum.core.ending import Ending
-from kvorum.sync.wakeup import Mailbox
 from tests.timing import HANG_SECONDS
 
 WAITS = {"ending": lambda seconds: _waiting.wait(Ending(), seconds), "mailbox": lambda seconds: Mailbox().get(seconds)}

@@ -11,9 +11,9 @@ import pytest
 from cluster.config.initial_cluster import cluster_id
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.overview.diagnosis import problems
-from kvorum.overview.quorum import Answer, can_stop
-from kvorum.overview.survey import Survey, Surveyor
+from kvorum._shared.overview.diagnosis import problems
+from kvorum._shared.overview.quorum import Answer, can_stop
+from kvorum._shared.overview.survey import Survey, Surveyor
 from kvorum.wire import Method
 
 

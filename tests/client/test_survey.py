@@ -6,7 +6,7 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.overview.survey import Surveyor
+from kvorum._shared.overview.survey import Surveyor
 from kvorum.wire import Method
 
 ENDPOINTS = [pb.Endpoint(member_id=1, native="tcp://10.0.0.1:2381"), pb.Endpoint(member_id=2, native="tcp://b:2381")]

@@ -15,10 +15,10 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import top
-from kvorum.overview.report import report
-from kvorum.overview.survey import Seen, Survey
-from kvorum.overview.tables import View, number, view
+from kvorum._shared.overview.survey import Seen, Survey
+from kvorum._shared.overview.tables import View, number, view
+from kvorum.ctl.cluster import top
+from kvorum.ctl.cluster.report import report
 from tests.client.fake import FakeNode
 from tests.support.children import Child
 from tests.support.ctl import ctl

@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from kvorum._shared.values import matching
-from kvorum._shared.values.difference import difference
+from kvorum.ctl.values import matching
+from kvorum.ctl.values.difference import difference
 
 PIECES = [b"a", b"b", b" ", b"\n", b"\n", b"\r\n", b"\t", b"\\", b"\\n", b"\x1b", *map(str.encode, "é\u202e\ufe0f\x9b")]
 

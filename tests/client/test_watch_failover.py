@@ -12,6 +12,7 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Pause, Steps, WatchOnce
 from kvorum.core.api import Request
 from kvorum.core.endpoints import BACKOFF_MAX
 from kvorum.core.watch import State, Watch
@@ -19,7 +20,6 @@ from kvorum.core.watch_channel import WatchChannel
 from kvorum.core.watch_routes import LEADERLESS_SECONDS
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.queue import EntryLost, QueueEntry
-from kvorum.recipes.steps import Pause, Steps, WatchOnce
 from kvorum.wire import Kind
 from tests.client.watch_harness import Harness, events, header, revisions
 

@@ -3,9 +3,9 @@
 import pytest
 
 from cluster.apply.store_format import facts
-from kvorum.overview.diagnosis import problems
-from kvorum.overview.survey import Survey, Surveyor
-from kvorum.overview.way_back import describe
+from kvorum._shared.overview.diagnosis import problems
+from kvorum._shared.overview.survey import Survey, Surveyor
+from kvorum._shared.overview.way_back import describe
 from tests.support.ctl import Stream, ctl
 from tests.support.surveys import seen
 

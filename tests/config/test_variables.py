@@ -9,8 +9,8 @@ import pytest
 
 from cluster.config import sources
 from cluster.config.settings import SETTINGS
-from kvorum.ctl import environment
-from kvorum.ctl.options import global_options
+from kvorum.ctl.base import environment
+from kvorum.ctl.base.options import global_options
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *ROOT.glob("docs/**/*.md")]

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from flask import Flask
 
 from kvorum import etcd_pb2 as pb
-from kvorum.console import throttle
-from kvorum.console.context import Console, epoch, throttled
+from kvorum.ctl.console import throttle
+from kvorum.ctl.console.context import Console, epoch, throttled
 
 
 def results(function, *instance_ids):

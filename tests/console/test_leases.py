@@ -8,8 +8,8 @@ from werkzeug.test import Client
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.console import app, leases, throttle
-from kvorum.console.context import Console
+from kvorum.ctl.console import app, leases, throttle
+from kvorum.ctl.console.context import Console
 from tests.timing import HANG_SECONDS
 
 

@@ -31,7 +31,7 @@ def test_the_pattern_tells_revisions_from_counts(source, is_refused):
 
 
 def test_no_template_or_message_groups_the_digits_of_such_a_number():
-    patterns = ["kvorum/console/templates/*.html", "kvorum/**/*.py", "cluster/**/*.py", "storage/**/*.py"]
+    patterns = ["kvorum/ctl/console/templates/*.html", "kvorum/**/*.py", "cluster/**/*.py", "storage/**/*.py"]
     sources = {path: path.read_text() for pattern in patterns for path in ROOT.glob(pattern)}
     found = [
         f"{path.relative_to(ROOT)}: {line.strip()}"

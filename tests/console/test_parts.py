@@ -10,9 +10,9 @@ from unittest.mock import Mock
 import pytest
 from werkzeug.test import Client
 
-from kvorum._shared.values import view
-from kvorum.console import app, editor, throttle
-from kvorum.console.context import Console
+from kvorum.ctl.console import app, editor, throttle
+from kvorum.ctl.console.context import Console
+from kvorum.ctl.values import view
 from tests.client.fake import FakeNode
 from tests.support.ctl import ctl
 from tests.timing import HANG_SECONDS
@@ -122,9 +122,9 @@ def test_a_missing_extra_is_explained(monkeypatch):
 @pytest.mark.parametrize(("is_running", "code"), [(False, 0), (True, 5)])
 def test_a_console_that_stops_in_the_middle_of_a_plan_fails(monkeypatch, is_running, code):
     monkeypatch.setattr("waitress.server.create_server", Mock())
-    monkeypatch.setattr("kvorum.console.app.create", Mock())
-    monkeypatch.setattr("kvorum.console.review._reviews", {"id": Mock(is_running=is_running)})
-    monkeypatch.setattr("kvorum.ctl.ui.is_etcd", lambda hello: True)
+    monkeypatch.setattr("kvorum.ctl.console.app.create", Mock())
+    monkeypatch.setattr("kvorum.ctl.console.review._reviews", {"id": Mock(is_running=is_running)})
+    monkeypatch.setattr("kvorum.ctl.console.ui.is_etcd", lambda hello: True)
     with FakeNode() as node:
         assert ctl(f"--endpoints={node.address}", "ui", "--no-browser")[0] == code
 
@@ -132,5 +132,5 @@ def test_a_console_that_stops_in_the_middle_of_a_plan_fails(monkeypatch, is_runn
 def test_other_commands_do_not_load_the_console():
     program = "import sys; from kvorum.ctl.main import main; main(['--help']); print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert "kvorum.ctl.ui" in loaded
-    assert not {"flask", "waitress", "kvorum.console"} & set(loaded)
+    assert "kvorum.ctl.console.ui" in loaded
+    assert not {"flask", "waitress", "kvorum.ctl.console.app"} & set(loaded)

@@ -6,7 +6,7 @@ import socket
 from werkzeug import Response
 from werkzeug.test import Client
 
-from kvorum.console.ticket import Ticket
+from kvorum.ctl.console.ticket import Ticket
 
 
 def test_a_ticket_is_valid_once_and_only_on_an_open_connection_of_the_same_user(monkeypatch):

@@ -17,9 +17,9 @@ from cluster.datadir import data_dir, files, member_file
 from cluster.datadir.restore import from_snapshot, space, store_size
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.backup import point
+from kvorum._shared.backup.snapshot_copy import Blocks
 from kvorum._shared.bbolt import Database
-from kvorum.backup import point
-from kvorum.backup.snapshot_copy import Blocks
 from storage import formats
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace

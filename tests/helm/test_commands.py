@@ -19,9 +19,10 @@ from click.testing import CliRunner, Result
 from cluster.certificates import reading
 from cluster.cli.main import main
 from cluster.config import root_password
-from kvorum.backup.targets import request_digest
-from kvorum.ctl import passwords, statefulset
-from kvorum.ctl.errors import Failure
+from kvorum._shared.backup.targets import request_digest
+from kvorum.ctl.base import passwords
+from kvorum.ctl.base.errors import Failure
+from kvorum.ctl.cluster import statefulset
 from kvorum.ctl.main import cli
 
 

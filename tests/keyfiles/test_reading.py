@@ -6,8 +6,8 @@ import pytest
 import yaml
 
 from kvorum._shared.bounded_read import read_at_most
-from kvorum.keyfiles import reading, tree, yaml_tree
-from kvorum.keyfiles.tree import FileError
+from kvorum.ctl.files import reading, tree, yaml_tree
+from kvorum.ctl.files.tree import FileError
 
 YAML = """\
 # Production

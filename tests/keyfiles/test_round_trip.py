@@ -6,8 +6,8 @@ import random
 import pytest
 import yaml
 
-from kvorum.keyfiles import reading, writing, yaml_tree
-from kvorum.keyfiles.tree import FileError
+from kvorum.ctl.files import reading, writing, yaml_tree
+from kvorum.ctl.files.tree import FileError
 
 WORDS = [
     *"\n\n\n\r\t  \"'\\/:#-?,[]{}&*!|>%@`~=\0\x1b\x7f\x85\xa0\u2028\u202e\ufeff\uffffaé字😀",

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.migration.stores import SILENT_SECONDS, Store
+from kvorum.ctl.migration.stores import SILENT_SECONDS, Store
 from kvorum.results import WatchResponse
 from kvorum.wire import Method
 from storage.state.methods import accept

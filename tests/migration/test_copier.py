@@ -8,10 +8,10 @@ from random import Random
 import pytest
 
 from kvorum import errors
-from kvorum.migration import copier as module
-from kvorum.migration import pages
-from kvorum.migration.copier import Copier, Stop
-from kvorum.migration.finish import Report, finish
+from kvorum.ctl.migration import copier as module
+from kvorum.ctl.migration import pages
+from kvorum.ctl.migration.copier import Copier, Stop
+from kvorum.ctl.migration.finish import Report, finish
 from kvorum.wire import Method
 from storage.state.requests import Limits
 from tests.migration.memory import Clock, Cluster

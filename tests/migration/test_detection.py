@@ -16,9 +16,9 @@ from h2.errors import ErrorCodes
 from kvorum import errors
 from kvorum._connections import resolver
 from kvorum.core.client_urls import Tls
-from kvorum.migration.detection import CONFIRMATIONS, serves_only_json
-from kvorum.migration.json_api import confirm_json
-from kvorum.migration.urls import Url
+from kvorum.ctl.migration.detection import CONFIRMATIONS, serves_only_json
+from kvorum.ctl.migration.json_api import confirm_json
+from kvorum.ctl.migration.urls import Url
 from tests.support import shared_name
 from tests.timing import HANG_SECONDS
 

@@ -16,11 +16,11 @@ import pytest
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import Tls
-from kvorum.migration import etcd as module
-from kvorum.migration.etcd import Etcd
-from kvorum.migration.grpc_api import GrpcApi
-from kvorum.migration.json_api import JsonApi
-from kvorum.migration.urls import Url
+from kvorum.ctl.migration import etcd as module
+from kvorum.ctl.migration.etcd import Etcd
+from kvorum.ctl.migration.grpc_api import GrpcApi
+from kvorum.ctl.migration.json_api import JsonApi
+from kvorum.ctl.migration.urls import Url
 from kvorum.wire import Method
 from tests.migration.proxies import Proxy
 from tests.support.etcds import etcd
@@ -120,7 +120,7 @@ def test_a_feed_asks_for_fragments_once_the_gateway_has_refused_a_large_response
 
 def test_users_that_keep_changing_count_as_an_outage(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     url = Url(address, Tls())
-    monkeypatch.setattr("kvorum.migration.grpc_api.call_all", Mock(return_value=[errors.AuthOldRevision()]))
+    monkeypatch.setattr("kvorum.ctl.migration.grpc_api.call_all", Mock(return_value=[errors.AuthOldRevision()]))
     monkeypatch.setattr(JsonApi, "_exchange", Mock(side_effect=errors.AuthOldRevision))
     for api in (GrpcApi([url], None, HANG_SECONDS), JsonApi(url, None, requires_leader=False)):
         with closing(api), pytest.raises(errors.Unavailable, match=errors.AuthOldRevision.text):

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import pytest
 
-from kvorum.migration.copier import Copier, Position, Stop
-from kvorum.migration.finish import PATIENCE_SECONDS, finish
-from kvorum.migration.pages import KEY
+from kvorum.ctl.migration.copier import Copier, Position, Stop
+from kvorum.ctl.migration.finish import PATIENCE_SECONDS, finish
+from kvorum.ctl.migration.pages import KEY
 from kvorum.wire import Method
 from tests.migration.memory import Clock, Cluster
 

@@ -10,8 +10,7 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum import errors
-from kvorum.ctl import migrate
-from kvorum.migration import leases
+from kvorum.ctl.migration import leases, migrate
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
 from tests.migration.memory import Clock, Cluster

@@ -7,10 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl import migrate, plans
-from kvorum.migration.copier import Copier, Stop
-from kvorum.migration.finish import finish
-from kvorum.migration.pages import KEY
+from kvorum.ctl.base import plans
+from kvorum.ctl.migration import migrate
+from kvorum.ctl.migration.copier import Copier, Stop
+from kvorum.ctl.migration.finish import finish
+from kvorum.ctl.migration.pages import KEY
 from kvorum.wire import Method
 from tests.client.fake import FakeNode
 from tests.migration.memory import Clock, Cluster

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import Tls
-from kvorum.migration.etcd import Etcd
+from kvorum.ctl.migration.etcd import Etcd
 from kvorum.wire import Method
 from tests.client.client_port import client_port
 from tests.support.old_certificates import Certificate

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from kvorum.overview import thresholds
+from kvorum._shared.overview import thresholds
 from ops.panels.__main__ import FILES
 from tests.monitoring.asked import DASHBOARDS, OPS, RULES, panels, rules
 from tests.monitoring.promtool import PROMTOOL

@@ -274,7 +274,7 @@ def _click(command: str, parser: click.Command) -> Iterator[str]:
 
 def _is_refused(option: click.Option) -> bool:
     """Whether this is a flag of etcdctl that kvorumctl knows only to explain that it lacks it."""
-    return getattr(option.callback, "__module__", "") in ("kvorum.ctl.unsupported_flags", "kvorum.ctl.later")
+    return getattr(option.callback, "__module__", "") in ("kvorum.ctl.base.unsupported_flags", "kvorum.ctl.later")
 
 
 def _flag(name: str, *, bare: bool, value: bool) -> list[str]:

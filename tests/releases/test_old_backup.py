@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from kvorum._shared.backup import encryption
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.store import open_store
 from kvorum._shared.bbolt import Database
-from kvorum.backup import encryption
-from kvorum.backup.archive import Archive
-from kvorum.backup.snapshot_scan import SnapshotScan
-from kvorum.backup.store import open_store
+from kvorum.ctl.backup.agent.snapshot_scan import SnapshotScan
 from tests.releases import archives
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.runtime import daily_snapshots
-from kvorum.backup import daily_record
+from kvorum._shared.backup import daily_record
 from ops import references
 
 UNITS = Path(__file__).parents[2] / "ops/systemd"

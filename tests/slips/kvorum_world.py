@@ -19,7 +19,7 @@ from cluster.cli.main import _parser, main
 from cluster.config import curve, etcd_settings
 from cluster.config.settings import SETTINGS
 from cluster.deploy.inventory import Given
-from kvorum.backup import snapshot_file
+from kvorum._shared.backup import snapshot_file
 from storage.snapshot import export
 from tests.backup.archived import Archived
 from tests.deploy.world import PACKAGE, blank

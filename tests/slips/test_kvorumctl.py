@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from kvorum.ctl import environment
+from kvorum.ctl.base import environment
 from kvorum.ctl.main import cli
 from tests.slips.kvorumctl_world import BRIEF, RECIPES, commands
 from tests.support.ctl import ctl
@@ -54,7 +54,7 @@ def test_an_empty_argument_is_refused(path, monkeypatch):
 
 @pytest.mark.parametrize("option", [param for param in cli.params if param.envvar], ids=lambda param: param.name)
 def test_an_empty_global_option_or_variable_is_refused(option, monkeypatch):
-    monkeypatch.setattr("kvorum.ctl.options.Client", lambda *_, **__: pytest.fail("it connects"))
+    monkeypatch.setattr("kvorum.ctl.base.options.Client", lambda *_, **__: pytest.fail("it connects"))
     assert ctl(f"{option.opts[0]}=", "get", "a")[0] != 0
     variable = environment.variables(option.name)[0]
     monkeypatch.setenv(variable, "")
@@ -64,7 +64,7 @@ def test_an_empty_global_option_or_variable_is_refused(option, monkeypatch):
 
 @pytest.mark.parametrize("name", ["ENDPOINTS", "CURVE_SERVER_KEY"])
 def test_an_empty_line_in_the_members_file_is_refused(name, tmp_path, monkeypatch):
-    monkeypatch.setattr("kvorum.ctl.options.Client", lambda *_, **__: pytest.fail("it connects"))
+    monkeypatch.setattr("kvorum.ctl.base.options.Client", lambda *_, **__: pytest.fail("it connects"))
     monkeypatch.setattr(environment, "MEMBER_FILE", tmp_path / "kvorumctl.env")
     environment.MEMBER_FILE.write_text(f"KVORUMCTL_{name}=\n")
     assert f"KVORUMCTL_{name} is empty" in ctl("get", "a")[2].decode()

@@ -17,7 +17,7 @@ from subprocess import DEVNULL
 import click
 import pytest
 
-from kvorum.ctl.errors import Exit
+from kvorum.ctl.base.errors import Exit
 from tests.conftest import environment
 from tests.slips import kvorumctl_signalled
 from tests.slips.kvorumctl_world import RECIPES, Servers, World, commands

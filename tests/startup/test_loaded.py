@@ -15,8 +15,8 @@ from cluster.certificates.issuing import DAY, Pair
 from cluster.config import node
 from cluster.runtime import loaded_files
 from cluster.startup import tls_watch
-from kvorum.overview.diagnosis import problems
-from kvorum.overview.survey import Survey
+from kvorum._shared.overview.diagnosis import problems
+from kvorum._shared.overview.survey import Survey
 from tests.support.surveys import seen
 
 NOW = time.time()

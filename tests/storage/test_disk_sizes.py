@@ -3,10 +3,10 @@
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum.backup_agent import space
-from kvorum.overview.diagnosis import problems
-from kvorum.overview.survey import Seen, Survey
-from kvorum.overview.thresholds import DISK_SPARE_BYTES
+from kvorum._shared.overview.diagnosis import problems
+from kvorum._shared.overview.survey import Seen, Survey
+from kvorum._shared.overview.thresholds import DISK_SPARE_BYTES
+from kvorum.ctl.backup import space
 from storage.engine.rocks_options import MEMTABLES_MAX
 from storage.mvcc.range_tombstones import KEYS_MAX
 from storage.sizes.disk import (

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from kvorum.backup.archive import Archive, ArchiveError
-from kvorum.backup.store import open_store
+from kvorum._shared.backup.archive import Archive, ArchiveError
+from kvorum._shared.backup.store import open_store
 from tests.conftest import environment
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, eventually

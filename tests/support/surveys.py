@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvorum import etcd_pb2 as pb
-from kvorum.overview.survey import Seen
+from kvorum._shared.overview.survey import Seen
 
 GB = 10**9
 DISK = 'kvorum_disk_free_bytes{directory="data"}'

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from kvorum import errors
-from kvorum.recipes.steps import NextPart, Step, WatchOnce
+from kvorum._client.steps import NextPart, Step, WatchOnce
 from kvorum.undo import Conflict
 from kvorum.undo.plan import BasePlan
 from kvorum.undo.plan_file import WRITES

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from kvorum import errors
-from kvorum.recipes.steps import Step
+from kvorum._client.steps import Step
 from kvorum.undo import Conflict, UndoError, batches
 from tests.undo.world import Copy, World, contents, is_write
 

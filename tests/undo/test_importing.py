@@ -5,8 +5,8 @@ import random
 import pytest
 
 from kvorum import errors
+from kvorum.ctl.files.importing import ImportPlan, Wanted
 from kvorum.undo import Conflict, UndoError, batches
-from kvorum.undo.importing import ImportPlan, Wanted
 from kvorum.undo.plan_file import Row
 from tests.undo.world import World, contents, is_write
 

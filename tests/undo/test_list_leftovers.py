@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.recipes.steps import NextPart
-from kvorum.undo import list_leftovers
-from kvorum.undo.importing import Wanted
+from kvorum._client.steps import NextPart
+from kvorum.ctl.files import list_leftovers
+from kvorum.ctl.files.importing import Wanted
 from kvorum.wire import Method
 from tests.undo.world import World
 

@@ -23,11 +23,11 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Step
+from kvorum.ctl.base.options import Settings
+from kvorum.ctl.files.importing import ImportPlan, Wanted
 from kvorum.ctl.main import main
-from kvorum.ctl.options import Settings
-from kvorum.recipes.steps import Step
 from kvorum.undo import Conflict, plan_undo
-from kvorum.undo.importing import ImportPlan, Wanted
 from kvorum.undo.plan import BasePlan
 from kvorum.undo.plan_file import WRITES
 from kvorum.undo.revisions import Revisions
@@ -244,7 +244,7 @@ class CommandTrial:
         client = SimpleNamespace(hello=lambda: pb.HelloResponse(version="0", request_bytes_max=2000))
         client.plan_undo = partial(plan_undo, client)
         monkeypatch.setattr(Settings, "connected", lambda _: nullcontext(client))
-        monkeypatch.setattr("kvorum.recipes.steps._do", lambda _, step, deadline: self.perform(step))
+        monkeypatch.setattr("kvorum._client.steps._do", lambda _, step, deadline: self.perform(step))
         monkeypatch.setenv("XDG_STATE_HOME", str(directory))
         for key in self.random.sample(self.KEYS, 6):
             world.put(key, b"secret %d" % world.revision)

@@ -12,8 +12,8 @@ import pytest
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import changes
+from kvorum.ctl.history.comparing import Side
 from kvorum.undo import UndoError, moments, planning
-from kvorum.undo.comparing import Side
 from kvorum.undo.selection import Selection
 from tests.undo.world import Copy, World
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum import errors
-from kvorum.recipes.steps import WatchOnce
+from kvorum._client.steps import WatchOnce
 from kvorum.undo import UndoError
 from kvorum.undo.plan_file import PlanFile
 from kvorum.undo.revisions import Revisions

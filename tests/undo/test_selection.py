@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from kvorum import errors
-from kvorum.ctl.plans import state_file
-from kvorum.recipes.steps import NextPart
+from kvorum._client.steps import NextPart
+from kvorum.ctl.base.plans import state_file
 from kvorum.undo import UndoError
 from kvorum.undo.reading import Diff
 from kvorum.undo.selection import Selection

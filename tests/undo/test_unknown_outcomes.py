@@ -8,8 +8,8 @@ import click
 import pytest
 
 from kvorum import errors
-from kvorum.ctl import undo
-from kvorum.ctl.errors import Failure
+from kvorum.ctl.base.errors import Failure
+from kvorum.ctl.history import undo
 from tests.undo.world import World, contents, is_write
 
 

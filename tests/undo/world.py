@@ -11,8 +11,8 @@ from typing import Any, TypeVar, cast
 
 from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import Blocking, NextPart, Step, Steps, WatchOnce
 from kvorum.core.api import Request
-from kvorum.recipes.steps import Blocking, NextPart, Step, Steps, WatchOnce
 from kvorum.undo.backups import Backup
 from kvorum.undo.plan import BasePlan, target_of
 from kvorum.undo.planning import Target

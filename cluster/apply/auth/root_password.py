@@ -22,7 +22,7 @@ from cluster.apply.proposer.callers import Caller
 from cluster.runtime import log
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.overview.not_ready import NOT_READY
+from kvorum._shared.overview.not_ready import NOT_READY
 from kvorum.wire import Kind, Method
 from storage.state.auth import ROOT
 

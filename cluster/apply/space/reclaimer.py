@@ -45,8 +45,8 @@ stay free at the store's present rate of growth (`policy.reserve`).
 STATUS_PREFIX: Final = "kvorum: no space: "
 """The start of the message in Status.errors that says why a NOSPACE alarm stays active.
 
-kvorum/overview/diagnosis.py takes the cause from the gauges kvorum_reclaim_blocked_by_*. Earlier releases of kvorumctl
-show the text instead, and split it at its first semicolon.
+kvorum/_shared/overview/diagnosis.py takes the cause from the gauges kvorum_reclaim_blocked_by_*. Earlier releases of
+kvorumctl show the text instead, and split it at its first semicolon.
 """
 
 _LIVE_DATA: Final = (

@@ -149,7 +149,7 @@ def _restore(arguments: dict[str, Any]) -> int:
     compile.prefer()
     from cluster.datadir.restore import from_snapshot as restore
     from cluster.datadir.restore.initial_members import inherits_members
-    from kvorum.backup.store import is_bucket
+    from kvorum._shared.backup.store import is_bucket
 
     if arguments["initial_memory_map_size"] is not None:
         log.warn("--initial-memory-map-size has no effect: it tunes etcd's storage engine")

@@ -93,8 +93,8 @@ def _checked_state(files: Files) -> State:
     """Read the state of etcd's files. Raises Refused if they are in use or damaged, or if the WAL has a change that the
     database lacks."""
     from cluster.datadir.etcd import etcd_state  # loads protobuf
+    from kvorum._shared.backup import snapshot_file
     from kvorum._shared.bbolt import Damaged
-    from kvorum.backup import snapshot_file
 
     holder = f"{files.database.parents[1]} holds the data of an etcd"
     try:

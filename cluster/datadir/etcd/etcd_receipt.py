@@ -82,8 +82,8 @@ def _read(files: Files, stamp: str) -> Data:
     """Read etcd's files, and identify their data by a checksum of the database. If the WAL has changes that the
     database lacks, or there are v2 keys, the WAL's last index is part of the identity."""
     from cluster.datadir.etcd import etcd_state  # loads protobuf
+    from kvorum._shared.backup import snapshot_file
     from kvorum._shared.bbolt import Damaged
-    from kvorum.backup import snapshot_file
 
     with open(files.database, "rb") as file:
         try:

@@ -35,11 +35,11 @@ from cluster.ipc import join
 from cluster.ipc.job_entry import enter
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
+from kvorum._shared.backup import point
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.layout import Point
+from kvorum._shared.backup.point import ExactPoint, Reading, Target
 from kvorum._shared.cli import times
-from kvorum.backup import point
-from kvorum.backup.archive import Archive
-from kvorum.backup.layout import Point
-from kvorum.backup.point import ExactPoint, Reading, Target
 
 QUIET_SECONDS = 12.0
 """How long an archive must stay unchanged to show that no agent writes to it. An agent records its progress every 5

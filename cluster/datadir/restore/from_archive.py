@@ -1,7 +1,7 @@
 """`kvorum snapshot restore ARCHIVE`: creates a new member's data directory from a point of a backup archive.
 
     snapshot ──decrypt──▶ a temporary copy in DATA-DIR      ──storage.snapshot.restore──▶ DATA-DIR/store
-    changes up to the point (kvorum/backup/point.py)        ──storage.snapshot.replay───▶ DATA-DIR/store
+    changes up to the point (kvorum/_shared/backup/point.py)        ──storage.snapshot.replay───▶ DATA-DIR/store
 
 A *history* is the life of one cluster between two restores. A *chain* is one of its snapshots and the changes that
 follow it without a gap. A *point* is one state in a history. The *bump* is the value of --bump-revision.
@@ -38,13 +38,13 @@ from cluster.datadir.restore.from_snapshot import Options, Refused
 from cluster.datadir.restore.space import Space
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.backup import choice, encryption, layout, point
+from kvorum._shared.backup.archive import Archive, ArchiveError, DamagedPiece
+from kvorum._shared.backup.objects import StoreError, StoreUnavailable
+from kvorum._shared.backup.point import ExactPoint, Reading, Target
+from kvorum._shared.backup.store import open_store
 from kvorum._shared.bbolt import Database
 from kvorum._shared.cli import progress, times
-from kvorum.backup import choice, encryption, layout, point
-from kvorum.backup.archive import Archive, ArchiveError, DamagedPiece
-from kvorum.backup.objects import StoreError, StoreUnavailable
-from kvorum.backup.point import ExactPoint, Reading, Target
-from kvorum.backup.store import open_store
 from storage.engine.rocks import RocksEngine
 from storage.snapshot import restore as from_snapshot
 from storage.snapshot.replay import Replay

@@ -30,8 +30,8 @@ from cluster.ipc.job_entry import enter
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
+from kvorum._shared.backup import snapshot_file
 from kvorum._shared.bbolt import Damaged
-from kvorum.backup import snapshot_file
 
 
 def import_etcd(config: NodeConfig) -> None:

@@ -36,9 +36,9 @@ from cluster.datadir.restore.initial_members import stale_members
 from cluster.datadir.restore.space import Shortage, Space
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
+from kvorum._shared.backup import snapshot_file
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.cli import progress
-from kvorum.backup import snapshot_file
 from storage.engine.rocks import RocksEngine
 from storage.log.entry import RESTORED
 from storage.log.wal import WriteAheadLog

@@ -25,9 +25,9 @@ from cluster.config.node import NodeConfig
 from cluster.datadir.etcd import etcd_files
 from cluster.datadir.restore.store_size import Bounds, StoreSize, estimate
 from cluster.runtime import log
+from kvorum._shared.backup import snapshot_file
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.filesystem import exists, free_bytes, is_file
-from kvorum.backup import snapshot_file
 from storage import formats
 from storage.log.wal import node_segment_bytes
 from storage.migrations.detection import segments

@@ -26,11 +26,19 @@ from cluster.datadir.restore import from_archive
 from cluster.datadir.restore.from_snapshot import Options, Refused
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
+from kvorum._shared.backup import choice, point
+from kvorum._shared.backup.archive import (
+    ATTEMPTS,
+    READ_AHEAD_SEGMENTS,
+    Archive,
+    ArchiveError,
+    Catalogue,
+    Chain,
+    DamagedPiece,
+)
+from kvorum._shared.backup.layout import Point, Segment
+from kvorum._shared.backup.point import Reading, Target
 from kvorum._shared.bbolt import Damaged
-from kvorum.backup import choice, point
-from kvorum.backup.archive import ATTEMPTS, READ_AHEAD_SEGMENTS, Archive, ArchiveError, Catalogue, Chain, DamagedPiece
-from kvorum.backup.layout import Point, Segment
-from kvorum.backup.point import Reading, Target
 from storage.snapshot.replay import Replay
 
 HASHES_MAX = 8

@@ -28,8 +28,8 @@ from cluster.gateway.http.json_output import Lines, Output, memory_of
 from cluster.gateway.local_calls import LOCAL, STREAMS
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.json_codec import BadJson, JsonSplitter, filling, message_of, quoted
 from kvorum.errors import Code
-from kvorum.json_codec import BadJson, JsonSplitter, filling, message_of, quoted
 from kvorum.wire import Method
 from native import edge
 

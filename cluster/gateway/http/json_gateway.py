@@ -24,8 +24,8 @@ from cluster.gateway.responses import Responses
 from cluster.serving import pages
 from cluster.serving.pages import JSON, TEXT
 from kvorum import errors, wire
+from kvorum._shared.json_codec import quoted
 from kvorum.errors import Code
-from kvorum.json_codec import quoted
 from kvorum.wire import Method
 from native import edge
 from storage.sizes.memory import SIZES

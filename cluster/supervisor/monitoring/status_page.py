@@ -18,9 +18,9 @@ from html import escape
 from cluster.serving.pages import Page
 from cluster.supervisor.monitoring.node_caller import NodeCaller
 from kvorum import errors
-from kvorum.overview.look import STYLE, prose
-from kvorum.overview.survey import Survey, Surveyor
-from kvorum.overview.tables import LEGEND, Table, View, view
+from kvorum._shared.overview.look import STYLE, prose
+from kvorum._shared.overview.survey import Survey, Surveyor
+from kvorum._shared.overview.tables import LEGEND, Table, View, view
 from kvorum.wire import Method
 
 HTML = "text/html; charset=utf-8"

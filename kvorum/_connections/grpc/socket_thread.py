@@ -27,7 +27,7 @@ from kvorum._connections.grpc.bridge import Bridge
 from kvorum._connections.grpc.dialing import Misconfigured, dial
 from kvorum._connections.grpc.statuses import Unprocessed
 from kvorum._connections.resolver import Rotation
-from kvorum._waiting import Wakeup
+from kvorum._connections.waiting import Wakeup
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import HANDSHAKE_REFUSED, UNPROCESSED
 from kvorum.keys import Curve

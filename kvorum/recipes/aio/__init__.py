@@ -21,14 +21,15 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Self
 
-from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
-from kvorum._iterators import GuardedAsyncGenerator, async_generator_function
+from kvorum._client.aio_steps import run
+from kvorum._client.interfaces import AsyncClient, KeptLease
+from kvorum._client.iterators import GuardedAsyncGenerator, async_generator_function
+from kvorum._client.steps import within
+from kvorum._connections import waiting as _waiting
 from kvorum.core.ending import ClientClosed
-from kvorum.core.interfaces import AsyncClient, KeptLease
 from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.aio.lock import Hold, Lock
-from kvorum.recipes.aio.steps import run
 from kvorum.recipes.aio.view import View
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.counter import BaseCounter
@@ -36,7 +37,6 @@ from kvorum.recipes.election import BaseElection, Leader, NotLeading, Observed, 
 from kvorum.recipes.lock import LockLost
 from kvorum.recipes.queue import abandoning
 from kvorum.recipes.service import RETRY_SECONDS, BaseService, listing, log_failure
-from kvorum.recipes.steps import within
 from kvorum.recipes.writes import end
 from kvorum.txn import Key, to_bytes
 

@@ -10,9 +10,9 @@ import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any, Self
 
-from kvorum import _waiting
-from kvorum.core.interfaces import AsyncClient, KeptLease
-from kvorum.recipes.aio.steps import run
+from kvorum._client.aio_steps import run
+from kvorum._client.interfaces import AsyncClient, KeptLease
+from kvorum._connections import waiting as _waiting
 from kvorum.recipes.callers import Caller
 from kvorum.recipes.lock import BaseLock, Holder, checking
 from kvorum.recipes.queue import QueueEntry, abandoning

@@ -12,9 +12,9 @@ import inspect
 from collections.abc import Callable
 from typing import Self
 
+from kvorum._client.interfaces import AsyncClient, AsyncWatch
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import KeyRefused
-from kvorum.core.interfaces import AsyncClient, AsyncWatch
 from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.view import RETRY_SECONDS, BaseView, Changed, Changes
 from kvorum.txn import Key

@@ -19,7 +19,8 @@ from cluster.gateway.http import http1, json_exchange, json_output, json_text
 from cluster.ipc.message_types import Tick
 from cluster.scheduler import TURN_SECONDS
 from kvorum import etcd_pb2 as pb
-from kvorum import json_codec, wire
+from kvorum import wire
+from kvorum._shared import json_codec
 from kvorum.wire import Kind, Method
 from native import edge
 from native.edge import Batch

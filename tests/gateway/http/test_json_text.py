@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from cluster.gateway.http import json_text
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from kvorum.json_codec import is_repeated, text_of
+from kvorum._shared.json_codec import is_repeated, text_of
 from native import edge
 
 KINDS = sorted({shape.response for shape in wire.METHODS.values()}, key=lambda kind: kind.__name__)

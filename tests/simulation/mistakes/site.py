@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 
 from cluster.datadir.restore import from_snapshot
 from kvorum import etcd_pb2 as pb
-from kvorum.ctl.member import _settings_for
+from kvorum.ctl.cluster.member import _settings_for
 from kvorum.wire import Method
 from storage.keyspace import Keyspace
 from storage.snapshot import export

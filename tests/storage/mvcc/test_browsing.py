@@ -17,8 +17,8 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.aio.browse import BrowseMethods as AsyncMethods
 from kvorum.core.api import Request
+from kvorum.ctl.base.options import Settings
 from kvorum.ctl.main import main
-from kvorum.ctl.options import Settings
 from kvorum.sync.browse import BrowseMethods
 from kvorum.wire import Method
 from storage import row_keys

@@ -13,8 +13,8 @@ import pytest
 
 import kvorum
 from kvorum import txn
-from kvorum.ctl import plans
-from kvorum.undo import timeline
+from kvorum.ctl.base import plans
+from kvorum.ctl.history import timeline
 from kvorum.undo.plan_file import PlanFile
 from kvorum.undo.selection import Selection
 from tests.support import etcds, manual

@@ -9,7 +9,7 @@ import pytest
 
 import kvorum
 from kvorum import txn
-from kvorum.ctl import grep
+from kvorum.ctl.kv import grep
 from tests.conftest import environment
 from tests.support import etcds
 from tests.system.harness.cluster import ROOT, Cluster

@@ -144,7 +144,7 @@ def test_a_registration_that_failed_is_not_repeated(client: kvorum.Client, monke
         raise errors.DeadlineExceeded
 
     monkeypatch.setattr("kvorum.core.api.put", put)
-    monkeypatch.setattr("kvorum.sync.workers.Workers.submit", lambda _, job: told.append(job))
+    monkeypatch.setattr("kvorum._client.workers.Workers.submit", lambda _, job: told.append(job))
     with pytest.raises(errors.DeadlineExceeded):
         Service(client, "failed").register("address")
     assert not told, "an instance that nobody can close would be registered"
@@ -282,7 +282,7 @@ def test_closing_the_client_inside_a_block_does_not_replace_the_exception(client
 
 
 def test_the_renewer_ends_when_idle_and_starts_again(client: kvorum.Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.sync.renewer.IDLE_SECONDS", 0.01)
+    monkeypatch.setattr("kvorum._client.renewer.IDLE_SECONDS", 0.01)
     for _ in range(3):
         with client.lock("idle") as lock:
             client.delete(lock.key)

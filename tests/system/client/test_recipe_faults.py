@@ -201,7 +201,7 @@ def test_a_participant_enters_again_after_its_key_is_deleted_and_fails_without_i
 @pytest.mark.alone
 @pytest.mark.parametrize("silent", [False, True])
 def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, silent):
-    monkeypatch.setattr("kvorum.recipes.steps.with_grace", lambda timeout: timeout + 0.2)
+    monkeypatch.setattr("kvorum._client.steps.with_grace", lambda timeout: timeout + 0.2)
     with (
         Relay(cluster.endpoint(0)) as relay,
         both_clients(awaited, relay.address, discover=False, timeout=HANG_SECONDS) as (client, other),

@@ -19,7 +19,7 @@ import pytest
 import kvorum
 import kvorum.aio
 from kvorum import errors, txn
-from kvorum.ctl import plans
+from kvorum.ctl.base import plans
 from kvorum.undo import Conflict
 from tests.backup.archived import Archived
 from tests.releases import trees

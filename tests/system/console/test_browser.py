@@ -10,7 +10,7 @@ import pytest
 
 import kvorum
 from kvorum import txn
-from kvorum.console import listing
+from kvorum.ctl.console import listing
 from ops import browser
 from tests.system.console.pages import click, shows
 from tests.system.harness.commands import kvorumctl

@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvorum.console import app
-from kvorum.console.context import Console
+from kvorum.ctl.console import app
+from kvorum.ctl.console.context import Console
 from tests.system.console.pages import shows
 
 COVERED = """() => {

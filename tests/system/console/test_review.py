@@ -11,11 +11,11 @@ from werkzeug.test import Client as WebClient
 
 import kvorum
 from kvorum import txn
-from kvorum.console import app, review
-from kvorum.console.context import Console
+from kvorum.ctl.console import app, review
+from kvorum.ctl.console.context import Console
+from kvorum.ctl.console.deleting import DeletionPlan
 from kvorum.undo import Conflict
 from kvorum.undo.applying import Applier
-from kvorum.undo.deleting import DeletionPlan
 from kvorum.undo.selection import Selection
 from ops import browser
 from tests.system.console.pages import click, shows

@@ -6,8 +6,8 @@ import pytest
 from werkzeug.serving import make_server
 
 from kvorum import txn
-from kvorum.console import app, search
-from kvorum.console.context import Console
+from kvorum.ctl.console import app, search
+from kvorum.ctl.console.context import Console
 from tests.system.console.pages import click, shows
 from tests.system.harness.cluster import ROOT
 

@@ -10,8 +10,8 @@ import pytest
 
 import kvorum
 from kvorum import txn
-from kvorum.console import listing
 from kvorum.core import api
+from kvorum.ctl.console import listing
 from ops import browser
 from tests.system.console.pages import click, shows
 from tests.system.harness.cluster import Cluster

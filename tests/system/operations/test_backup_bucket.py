@@ -15,10 +15,10 @@ import pytest
 
 import kvorum
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.backup import encryption, layout, s3
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.store import open_store
 from kvorum._shared.bbolt import Database
-from kvorum.backup import encryption, layout, s3
-from kvorum.backup.archive import Archive
-from kvorum.backup.store import open_store
 from tests.backup.s3 import seaweed  # noqa: F401
 from tests.backup.seaweed import FaultyProxy
 from tests.conftest import PortBlock, environment

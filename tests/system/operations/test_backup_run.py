@@ -16,10 +16,10 @@ import pytest
 
 import kvorum
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.backup import encryption
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.store import open_store
 from kvorum._shared.bbolt import Database
-from kvorum.backup import encryption
-from kvorum.backup.archive import Archive
-from kvorum.backup.store import open_store
 from tests.conftest import environment
 from tests.support.backup_agents import agent, await_backup, command
 from tests.system.harness.cluster import ROOT, Cluster, eventually

@@ -6,9 +6,9 @@ import os
 import pytest
 
 import kvorum
-from kvorum.backup import daily_record
-from kvorum.backup.archive import Archive
-from kvorum.backup.store import open_store
+from kvorum._shared.backup import daily_record
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.store import open_store
 from tests.support.backup_agents import agent, await_backup
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import kvorumctl

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.backup_agent.metrics import BackupMetrics, serve
+from kvorum.ctl.backup.agent.metrics import BackupMetrics, serve
 from ops.dashboards import make_calls
 from ops.panels import preview
 from tests import skips

@@ -25,8 +25,8 @@ import pytest
 
 import kvorum
 from kvorum import errors
-from kvorum.backup.archive import Archive
-from kvorum.backup.store import open_store
+from kvorum._shared.backup.archive import Archive
+from kvorum._shared.backup.store import open_store
 from kvorum.results import KVMetadata
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace

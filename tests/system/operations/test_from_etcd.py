@@ -23,7 +23,7 @@ import kvorum
 from cluster.cli import local
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum.migration.etcd import Etcd
+from kvorum.ctl.migration.etcd import Etcd
 from kvorum.wire import Method
 from tests.conftest import environment
 from tests.support.children import Child

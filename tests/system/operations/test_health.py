@@ -18,7 +18,7 @@ from cluster.runtime import daily_snapshots
 from cluster.runtime.metrics import metric_sets
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from kvorum.backup_agent.metrics import BackupMetrics
+from kvorum.ctl.backup.agent.metrics import BackupMetrics
 from tests.monitoring import asked
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import kvorumctl

@@ -14,7 +14,8 @@ import grpc
 from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
-from kvorum import json_codec, wire
+from kvorum import wire
+from kvorum._shared import json_codec
 from kvorum.core.chunks import Chunks, Parts
 from kvorum.wire import Kind, Method
 from tests.support import zmtp

@@ -1,5 +1,5 @@
 {{- /*
-The hook, which asks the members whether the values take effect (kvorum/ctl/release_check.py). Takes (list $ EVENT).
+The hook, which asks the members whether the values take effect (kvorum/ctl/cluster/release_check.py). Takes (list $ EVENT).
 A rollback restores nothing, so its `restore.from` is one that was left over. So is its `forceNewCluster`: a member
 that has had a leader since ignores it, if it has a time.
 */ -}}

@@ -1,0 +1,1 @@
+"""What the blocking client, the asyncio client, the recipes and undo are built from."""

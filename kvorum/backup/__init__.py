@@ -1,8 +1,0 @@
-"""Continuous backup: archives of snapshots and changes, in a directory or an S3-compatible bucket
-(docs/operate/backup.md).
-
-This package reads and writes archives for kvorum.backup_agent, undo and restore, and never contacts a cluster.
-Private (docs/reference/python.md).
-"""
-
-__all__: list[str] = []

@@ -1,0 +1,1 @@
+"""The commands auth, user and role."""

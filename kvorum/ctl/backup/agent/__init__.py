@@ -1,0 +1,1 @@
+"""The agent of `kvorumctl backup run`, which keeps an archive up to date with a cluster."""

@@ -1,0 +1,2 @@
+"""What the commands of several features share: the global flags, connections, errors, output formats, and how a plan
+is shown and confirmed."""

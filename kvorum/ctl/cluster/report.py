@@ -1,0 +1,67 @@
+"""The content of `kvorumctl top -w json`: the figures of tables.py as numbers. An unknown figure is None. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kvorum._shared.overview.callers import Rates, busiest_callers
+from kvorum._shared.overview.diagnosis import disk_free, lag, problems
+from kvorum._shared.overview.survey import Survey
+from kvorum._shared.overview.tables import Change, prefix_changes, role
+from kvorum._shared.printable import printable
+
+
+def report(before: Survey, now: Survey) -> dict[str, object]:
+    """The JSON object for the survey `now`. Rates are measured since `before`, a survey of the same cluster."""
+    earlier = {one.id: one for one in before.members}
+    callers = busiest_callers(now)
+    return {
+        "cluster_id": f"{now.cluster_id:x}",
+        "revision": now.revision,
+        "problems": [one._asdict() for one in problems(now)],
+        "members": [_member(now, Change(earlier.get(one.id), one)) for one in now.members],
+        "callers": {
+            "calls_per_second": callers.total,
+            "users": _rates(callers.users),
+            "addresses": _rates(callers.addresses),
+            "missing_members": callers.missing,
+        },
+        "prefixes": [{"prefix": printable(each.prefix), "changes": each.count} for each in prefix_changes(now)],
+    }
+
+
+def _rates(rates: Sequence[Rates]) -> list[dict[str, object]]:
+    return [
+        {"name": printable(name), "calls_per_second": calls, "used_seconds_per_second": seconds}
+        for name, calls, seconds in rates
+    ]
+
+
+def _member(now: Survey, change: Change) -> dict[str, object]:
+    one = change.now
+    status = change.now.status
+    identity: dict[str, object] = {"name": one.name, "id": f"{one.id:x}", "role": role(now, one)}
+    if status is None:
+        return identity
+    return identity | {
+        "lag": lag(status, now),
+        "read_ms": 1000 * one.read_seconds if one.read_seconds else None,
+        "fsync_ms": change.mean_ms("etcd_disk_wal_fsync_duration_seconds"),
+        "apply_ms": change.mean_ms("etcd_disk_backend_commit_duration_seconds"),
+        "data_bytes": status.dbSizeInUse,
+        "quota_bytes": status.dbSizeQuota,
+        "disk_free_bytes": disk_free(one),
+        "puts_per_second": change.per_second("etcd_mvcc_put_total"),
+        "deletes_per_second": change.per_second("etcd_mvcc_delete_total"),
+        "gets_per_second": change.per_second("etcd_mvcc_range_total"),
+        "calls_per_second": change.gateway_calls(),
+        "events_per_second": change.per_second("etcd_debugging_mvcc_events_total"),
+        "native_calls_per_second": change.per_second("kvorum_native_calls_started_total"),
+        "native_failures_per_second": change.per_second("kvorum_native_calls_failed_total"),
+        "native_mean_ms": change.mean_ms("kvorum_native_call_duration_seconds"),
+        "leases": one.metrics.get("kvorum_leases"),
+        "watchers": one.metrics.get("etcd_debugging_mvcc_watcher_total"),
+        "streams": one.metrics.get("etcd_debugging_mvcc_watch_stream_total"),
+        "cpu_cores": change.per_second("process_cpu_seconds_total"),
+        "memory_bytes": one.metrics.get("process_resident_memory_bytes"),
+    }

@@ -1,0 +1,1 @@
+"""The commands history, diff and undo (docs/develop/history.md), on top of kvorum.undo."""

@@ -1,0 +1,164 @@
+"""The changes below a prefix, newest first.
+
+Only a watch can read them, and it goes forward. So windows of revisions are replayed from the newest to the oldest.
+They grow while they have few changes, and only their newest revisions are kept if they have too many.
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from itertools import groupby, islice
+from typing import NamedTuple
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum._client.interfaces import SyncClient
+from kvorum._client.steps import run
+from kvorum.core import changes
+from kvorum.core.browse import Version, version_of
+from kvorum.undo.reading import newest
+
+__all__: list[str] = []
+
+FIRST_WINDOW = 128
+KEPT_BYTES = 8 << 20
+"""The most memory for the changes of one window of revisions. Its newest revision is kept even if it is larger."""
+CHANGE_BYTES = 300
+"""The bytes of memory that a change takes in addition to its key and value."""
+TIMES_MAX = 1000
+PROGRESS_SECONDS = 0.25
+
+
+class KeyChange(NamedTuple):
+    key: bytes
+    version: Version
+
+
+class Revision(NamedTuple):
+    """The changes of one revision below the prefix.
+
+    `changes` can be cut to a maximum number, and `total` is their number before that. `size` is the memory that
+    `changes` takes, in bytes. `time` is when the revision was written, if known. The changes have no time of their own.
+    """
+
+    number: int
+    changes: list[KeyChange]
+    total: int
+    size: int
+    time: float | None = None
+
+
+class Timeline:
+    """Iterates once over the changes below a prefix, newest first.
+
+    `revision` is the newest to list, or 0 for the present. Each value is cut to `value_bytes`, and at most
+    `changes_max` changes of a revision are listed. None means no limit.
+
+    Raises:
+      FutureRevision, PermissionDenied.
+    """
+
+    def __init__(
+        self,
+        client: SyncClient,
+        prefix: bytes,
+        revision: int,
+        value_bytes: int | None,
+        changes_max: int | None = None,
+    ) -> None:
+        self._client = client
+        self._start, self._end = txn.prefix_range(prefix)
+        self._revision = revision
+        self._value_bytes = value_bytes
+        self._changes_max = changes_max
+        self.compact_revision = 0
+        """The revision before which the history is compacted. It is known once the iteration has ended."""
+
+    def __iter__(self) -> Iterator[KeyChange]:
+        for revision in self.revisions():
+            for key, version in revision.changes:
+                yield KeyChange(key, version._replace(time=revision.time))
+
+    def revisions(self, check: Callable[[], None] = lambda: None) -> Iterator[Revision]:
+        """Yield the revisions that have changes, newest first. `check` is called before each window, and may raise."""
+        header = run(self._client, newest(self._start, self._revision))
+        last = self._revision or header.revision
+        width = FIRST_WINDOW
+        while last >= max(self.compact_revision, 1):
+            check()
+            first = max(last - width + 1, self.compact_revision, 1)
+            try:
+                kept, is_whole = self._replay(first, last)
+            except errors.Compacted as error:
+                if error.compact_revision <= first:
+                    raise
+                # Repeat the window without its compacted revisions.
+                self.compact_revision = error.compact_revision
+                continue
+            yield from self._with_times(kept[::-1])
+            if not is_whole:  # the next window is narrower, and reads the dropped revisions again
+                first = kept[0].number
+                width = last - first + 1
+            elif 4 * sum(revision.size for revision in kept) < KEPT_BYTES:
+                width *= 4
+            last = first - 1
+
+    def _replay(self, first: int, last: int) -> tuple[list[Revision], bool]:
+        """Read the revisions `first` to `last`. Returns the newest that fit in KEPT_BYTES, and whether all did."""
+        kept: deque[Revision] = deque()
+        size = 0
+        is_whole = True
+        for revision in self._revisions(first, last):
+            kept.append(revision)
+            size += revision.size
+            while size > KEPT_BYTES and len(kept) > 1:
+                size -= kept.popleft().size
+                is_whole = False
+        return list(kept), is_whole
+
+    def _revisions(self, first: int, last: int) -> Iterator[Revision]:
+        """Yield the revisions from `first` to `last` that have changes below the prefix, oldest first, from a watch.
+
+        Progress notifications show when the watch has passed `last`.
+        """
+        client = self._client
+        responses = client._start_watch(self._start, {"range_end": self._end, "start_revision": first}, client.timeout)
+        try:
+            reached = 0
+            client.request_progress()
+            while reached < last:
+                try:
+                    response = responses.get(PROGRESS_SECONDS)
+                except errors.WatchTimedOut:
+                    run(client, newest(self._start))  # raises in an outage, which a watch would outwait
+                    client.request_progress()
+                    continue
+                for number, events in groupby(response._wire, lambda event: event.kv.mod_revision):
+                    if number <= last:
+                        yield self._revision_of(number, events)
+                reached = response.revision
+        finally:
+            responses.cancel()
+
+    def _revision_of(self, number: int, events: Iterator[pb.Event]) -> Revision:
+        """Build the Revision from its events, cut to the limits. The events beyond the limit are only counted."""
+        listed = []
+        size = 0
+        for event in islice(events, self._changes_max):
+            kv = event.kv
+            version = version_of(event, None)
+            if version.value is not None:
+                version = version._replace(value=version.value[: self._value_bytes])
+            listed.append(KeyChange(kv.key, version))
+            size += CHANGE_BYTES + len(kv.key) + len(version.value or b"")
+        return Revision(number, listed, len(listed) + sum(1 for _ in events), size)
+
+    def _with_times(self, revisions: list[Revision]) -> Iterator[Revision]:
+        for start in range(0, len(revisions), TIMES_MAX):
+            some = revisions[start : start + TIMES_MAX]
+            times = self._client.call(changes.revision_times([revision.number for revision in some]))
+            for revision, time in zip(some, times, strict=True):
+                yield revision._replace(time=time)

@@ -1,0 +1,1 @@
+"""The commands for keys: put, get, del, txn, compaction, watch, edit, ls, du and grep."""

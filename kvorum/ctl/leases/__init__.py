@@ -1,0 +1,1 @@
+"""The commands lease, lock and elect."""
