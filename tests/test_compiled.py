@@ -41,7 +41,7 @@ SAME = [
         "tests/apply/leases/test_keepalives.py",
         "tests/watch/test_range_index.py",
     ),
-    *("tests/watch/test_ring.py", "tests/client/test_wire.py", "tests/gateway/test_gatewayd.py"),
+    *("tests/watch/test_ring.py", "tests/kvorum/test_wire.py", "tests/gateway/test_gatewayd.py"),
     *("tests/native/test_fast_path.py", "tests/storage/log/test_journal.py", "tests/native/test_disk_failures.py"),
 ]
 SLOW = [

@@ -25,8 +25,8 @@ from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.log import wal
 from storage.sizes.disk import DiskSizes
-from tests.backup.archived import Archived
 from tests.datadir.databases import database, value
+from tests.kvorum._shared.backup.archived import Archived
 from tests.support.os_errors import failing
 from tests.system.harness.disk import small_disk
 

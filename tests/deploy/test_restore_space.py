@@ -7,9 +7,9 @@ import pytest
 from cluster.deploy import sources
 from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import RECOVERY, Footprint
-from tests.backup.archived import Archived
 from tests.datadir.databases import database
 from tests.deploy.world import World, refused
+from tests.kvorum._shared.backup.archived import Archived
 
 
 @pytest.mark.parametrize(

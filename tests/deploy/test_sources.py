@@ -12,7 +12,7 @@ from cluster.deploy.keyring import Recovery
 from cluster.deploy.steps import Refusal
 from kvorum import etcd_pb2 as pb
 from storage.snapshot import export
-from tests.backup.archived import Archived
+from tests.kvorum._shared.backup.archived import Archived
 
 
 def inspect(backup):

@@ -33,8 +33,8 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
-from tests.client.harness import A, B, Harness
 from tests.gateway.real_edge import Client, Node, running
+from tests.kvorum.harness import A, B, Harness
 from tests.native.edges import frame
 from tests.timing import eventually
 

@@ -21,8 +21,8 @@ from cluster.config.settings import SETTINGS
 from cluster.deploy.inventory import Given
 from kvorum._shared.backup import snapshot_file
 from storage.snapshot import export
-from tests.backup.archived import Archived
 from tests.deploy.world import PACKAGE, blank
+from tests.kvorum._shared.backup.archived import Archived
 from tests.slips.bystander import SECRET, Bystander
 
 KEY = f"{SECRET}:{SECRET}+%$#="

@@ -26,17 +26,21 @@ class Part(NamedTuple):
 
 ETCD = "tests.etcd_build:programs"
 PACKAGES = ("tests.system.harness.machines:debians", "tests.system.harness.packages:all_packages")
-MODELS = ("deploy/", "raft/", "storage/", "undo/", "watch/")
+MODELS = ("deploy/", "raft/", "storage/", "kvorum/undo/", "kvorum/ctl/files/", "kvorum/ctl/history/", "watch/")
 
 PARTS = (
     Part(
-        "units", ("",), ("tests.backup.seaweed:program",), also_runs=(*MODELS, "client/test_wire"), reads_records=True
+        "units",
+        ("", "kvorum/_shared/backup/", "kvorum/ctl/backup/", "kvorum/ctl/migration/"),
+        ("tests.kvorum._shared.backup.seaweed:program",),
+        also_runs=(*MODELS, "kvorum/test_wire"),
+        reads_records=True,
     ),
     Part("models", MODELS, reads_manual=False),
     Part("simulation", ("simulation/",), reads_manual=False),
     Part(
         "clients",
-        ("bindings/", "client/", "system/client/", "system/console/"),
+        ("bindings/", "kvorum/", "system/client/", "system/console/"),
         (ETCD,),
         idle=("bindings/test_stalls", "system/client/test_slow_links", "system/client/test_stalled_connections"),
     ),
@@ -56,7 +60,7 @@ PARTS = (
     ),
     Part("sharing", ("system/sharing/",), reads_manual=False),
     Part("members", ("system/members/",)),
-    Part("operations", ("system/", "slips/"), (ETCD, "tests.backup.seaweed:program")),
+    Part("operations", ("system/", "slips/"), (ETCD, "tests.kvorum._shared.backup.seaweed:program")),
     Part("alerts", ("monitoring/", "system/operations/test_drills", "system/operations/test_dashboards")),
     Part("etcd-clients", ("system/realclients/",), (ETCD, "tests.system.realclients.kubernetes:program")),
     Part("etcd-suite", ("system/etcd_suite/",), (ETCD, "tests.etcd_build:common_tests"), reads_manual=False),

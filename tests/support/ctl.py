@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 
 from kvorum.ctl import main
-from tests.client.fake import FakeNode
+from tests.kvorum.fake import FakeNode
 
 Start = Callable[..., FakeNode]
 

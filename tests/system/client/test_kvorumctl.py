@@ -1,7 +1,7 @@
 """kvorumctl and etcdctl side by side: the same commands, on kvorum and on a real etcd, print the same.
 
-Both stores are new, so even the revisions must be equal. Only ids and terms are replaced. tests/client/ctl/ has the
-cases in which kvorumctl intentionally prints more (usage errors, half a transaction).
+Both stores are new, so even the revisions must be equal. Only ids and terms are replaced. tests/kvorum/ctl/scripts/ has
+the cases in which kvorumctl intentionally prints more (usage errors, half a transaction).
 """
 
 from __future__ import annotations

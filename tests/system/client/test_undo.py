@@ -21,14 +21,14 @@ import kvorum.aio
 from kvorum import errors, txn
 from kvorum.ctl.base import plans
 from kvorum.undo import Conflict
-from tests.backup.archived import Archived
+from tests.kvorum._shared.backup.archived import Archived
+from tests.kvorum.undo.world import is_write
 from tests.releases import trees
 from tests.support import manual
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import Printed, kvorumctl, kvorumctl_command
 from tests.timing import HANG_SECONDS
-from tests.undo.world import is_write
 
 OPERATIONS, REQUEST_BYTES = 8, 4000
 

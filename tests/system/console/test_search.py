@@ -96,7 +96,9 @@ def test_a_long_search_stops_continues_and_reports_a_compaction(page, stepwise_u
 
 def test_a_pod_is_listed_found_shown_and_compared(page, url, client):
     for name in "pod", "pod-updated":
-        client.put("/registry/pods/shop/web-0", (ROOT / f"tests/client/kubernetes_values/{name}.bin").read_bytes())
+        client.put(
+            "/registry/pods/shop/web-0", (ROOT / f"tests/kvorum/ctl/values/kubernetes_values/{name}.bin").read_bytes()
+        )
     page.goto(f"{url}keys?prefix=/registry/pods/shop/")
     shows(page, "Pod shop/web-0 (v1)")
     find(page, "nginx")

@@ -23,7 +23,7 @@ import yaml
 
 import kvorum
 from tests import skips
-from tests.backup import fake_s3
+from tests.kvorum._shared.backup import fake_s3
 from tests.releases import trees
 from tests.support import manual
 from tests.system.harness.cluster import ROOT
@@ -51,7 +51,7 @@ CLAIM = {
 
 S3_SERVER = f"""
 import sys
-from tests.backup.fake_s3 import FakeS3
+from tests.kvorum._shared.backup.fake_s3 import FakeS3
 print(FakeS3(host="{settings.ADDRESS}").endpoint, flush=True)
 sys.stdin.read()
 """

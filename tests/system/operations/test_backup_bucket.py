@@ -19,9 +19,9 @@ from kvorum._shared.backup import encryption, layout, s3
 from kvorum._shared.backup.archive import Archive
 from kvorum._shared.backup.store import open_store
 from kvorum._shared.bbolt import Database
-from tests.backup.s3 import seaweed  # noqa: F401
-from tests.backup.seaweed import FaultyProxy
 from tests.conftest import PortBlock, environment
+from tests.kvorum._shared.backup.s3 import seaweed  # noqa: F401
+from tests.kvorum._shared.backup.seaweed import FaultyProxy
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl_command

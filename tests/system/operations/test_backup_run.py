@@ -1,4 +1,4 @@
-"""`kvorumctl backup run` and `backup list` beside real members. Random faults: tests/backup/test_agent_model.py."""
+"""`kvorumctl backup run` and `backup list` beside real members. Random faults: test_agent_model.py."""
 
 from __future__ import annotations
 

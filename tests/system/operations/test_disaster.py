@@ -30,9 +30,9 @@ from kvorum._shared.backup.store import open_store
 from kvorum.results import KVMetadata
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
-from tests.backup.archived import state_of
-from tests.backup.s3 import fake_s3, seaweed  # noqa: F401
 from tests.conftest import environment
+from tests.kvorum._shared.backup.archived import state_of
+from tests.kvorum._shared.backup.s3 import fake_s3, seaweed  # noqa: F401
 from tests.support import manual
 from tests.system.harness.cluster import eventually
 from tests.system.operations.runbook import PROGRAMS, Machine

@@ -1,4 +1,4 @@
-"""--initial-backup on real members. The choice of an archive's point: tests/backup/test_first_start.py."""
+"""--initial-backup on real members. The choice of an archive's point: tests/startup/test_initial_backup.py."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from cluster.datadir import files
 from cluster.datadir.files import MEMBER_RESTORING
 from cluster.runtime.exits import Exit
 from kvorum import errors
-from tests.backup.archived import Archived
+from tests.kvorum._shared.backup.archived import Archived
 from tests.support.backup_agents import agent, await_backup
 from tests.system.harness.cluster import Cluster, eventually
 

@@ -33,10 +33,19 @@ USERS_OF_DEPENDENCIES = [
         "tests/ipc",
         "tests/replica",
     ),
-    *("tests/client/test_ctl.py", "tests/client/test_sync.py", "tests/client/test_aio.py", "tests/client/test_wire.py"),
+    *(
+        "tests/kvorum/ctl/test_ctl.py",
+        "tests/kvorum/sync/test_sync.py",
+        "tests/kvorum/aio/test_aio.py",
+        "tests/kvorum/test_wire.py",
+    ),
     *("tests/native/test_fast_path.py", "tests/storage/log/test_journal.py", "tests/storage/test_semantics.py"),
     *("tests/system/operations/test_health.py", "tests/system/operations/test_tracing.py", "tests/test_packages.py"),
-    *("tests/backup/test_encryption.py", "tests/backup/test_s3.py", "tests/client/test_grpc.py"),
+    *(
+        "tests/kvorum/_shared/backup/test_encryption.py",
+        "tests/kvorum/_shared/backup/test_s3.py",
+        "tests/kvorum/_connections/grpc/test_grpc.py",
+    ),
 ]
 
 

@@ -35,9 +35,9 @@ SAMPLE = [
         "tests/supervisor",
         "tests/cli",
         "tests/releases/test_interface.py",
-        "tests/migration/test_tls.py",
+        "tests/kvorum/ctl/migration/test_tls.py",
     ),
-    *(f"tests/client/test_{name}.py" for name in ("aio", "ctl", "sync")),
+    *(f"tests/kvorum/{name}/test_{name}.py" for name in ("aio", "ctl", "sync")),
     *("tests/system/security/test_metrics_tls.py", "tests/system/operations/test_tracing.py"),
 ]
 """The tests that depend most on the standard library: asyncio, ssl, argparse, processes and signals."""

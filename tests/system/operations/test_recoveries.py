@@ -11,7 +11,7 @@ import pytest
 
 import kvorum
 from kvorum import errors
-from tests.backup.fake_s3 import ACCESS_KEY, SECRET_KEY, FakeS3
+from tests.kvorum._shared.backup.fake_s3 import ACCESS_KEY, SECRET_KEY, FakeS3
 from tests.releases.trees import BEFORE_ARCHIVE
 from tests.support import etcds
 from tests.system.harness.cluster import ROOT, eventually

@@ -187,7 +187,7 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
         pytest.param(client, steps, id=f"{client}-{name}")
         for client in ("3.5", "3.4", "kvorumctl")
         for name, steps in (("wrong", WRONG), ("malformed", BAD_IDS + BAD_URLS), ("changes", CHANGES))
-        if (client, name) != ("kvorumctl", "malformed")  # it has texts of its own: tests/client/ctl/refused.txt
+        if (client, name) != ("kvorumctl", "malformed")  # it has texts of its own: tests/kvorum/ctl/scripts/refused.txt
     ],
 )
 def test_commands(clusters: Clusters, client: str, steps: list[Step]) -> None:

@@ -17,8 +17,8 @@ from kvorum.recipes import Lock
 from kvorum.sync.client import Client
 from kvorum.wire import Method
 from tests import etcd_build
-from tests.client.http2_peer import Peer
 from tests.conftest import PortBlock
+from tests.kvorum._connections.grpc.http2_peer import Peer
 from tests.support import etcds, proxies
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
