@@ -23,6 +23,7 @@ import struct
 from pathlib import Path
 from typing import NamedTuple
 
+from kvorum._shared import host_port
 from kvorum._shared.key_paths import check_key_path
 
 __all__ = ["Curve"]
@@ -111,7 +112,7 @@ def read_node_key(path: str) -> tuple[Curve, int] | None:
 
 def is_loopback(address: str) -> bool:
     """Whether the host of "scheme://host:port" is localhost or a loopback address."""
-    host = address.partition("://")[2].rpartition(":")[0].strip("[]")
+    host = host_port.split(address).host
     try:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:

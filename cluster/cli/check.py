@@ -38,6 +38,7 @@ from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, errno_of
 from cluster.startup import certificates, data_formats, service, setting_warnings
+from kvorum._shared import host_port
 from kvorum._shared.backup.store import is_bucket
 from kvorum._shared.filesystem import exists
 from native.edge import Edge, TlsError
@@ -337,8 +338,8 @@ class _Check:
 
 def _hosts(urls: Sequence[str]) -> list[str]:
     """The hosts of the URLs with TLS."""
-    secured = [url.strip().partition("://")[2] for url in urls if url.strip().startswith(("https://", "tls://"))]
-    hosts = (address.rpartition(":")[0].strip("[]") for address in secured)
+    secured = [url for url in map(str.strip, urls) if url.startswith(("https://", "tls://"))]
+    hosts = (host_port.split(url).host for url in secured)
     return [host for host in dict.fromkeys(hosts) if host not in ("", "0.0.0.0", "::", listeners.WILDCARD)]
 
 

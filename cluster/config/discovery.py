@@ -17,6 +17,7 @@ from cluster.config import data_names
 from cluster.config.etcd_settings import NO_DISCOVERY
 from cluster.config.initial_cluster import Unresolved
 from cluster.config.settings import BY_NAME, ConfigError
+from kvorum._shared import host_port
 
 Lookup = Callable[[str], list[tuple[str, int]]]
 """A function that returns the hosts and ports of a name's SRV records; empty if the name does not exist.
@@ -65,7 +66,7 @@ def _cluster(found: Mapping[tuple[str, int], str], values: Mapping[str, str], do
         or values.get("listen-peer-urls")
         or BY_NAME["listen-peer-urls"].default
     )
-    host, _, port = peer.partition("://")[2].rstrip("/").rpartition(":")
+    host, port = host_port.split(peer.rstrip("/"))
     # Find this member's record: by its literal host and port. If none matches, compare the resolved addresses.
     own = [record for record in found if record == (host, int(port or 0))] if port.isdecimal() else []
     if not own:
@@ -85,7 +86,7 @@ def _cluster(found: Mapping[tuple[str, int], str], values: Mapping[str, str], do
 
 def _addresses(host: str, port: str) -> set[object]:
     try:
-        return {found[4][:2] for found in socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)}
+        return {found[4][:2] for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)}
     except OSError:
         return set()
 

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from cluster.config import data_names
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.config.urls import for_clients, peer_address
+from kvorum._shared import host_port
 from storage.log.configuration import MEMBERS_MAX
 
 DEFAULT_TOKEN = BY_NAME["initial-cluster-token"].default
@@ -141,9 +142,9 @@ def _same_address(one: str, other: str) -> bool:
 
 
 def _split(address: str) -> tuple[str, str, str]:
-    scheme, _, rest = address.partition("://")
-    host, _, port = rest.rpartition(":")
-    return scheme, host.strip("[]").lower(), port
+    scheme = address.partition("://")[0]
+    host, port = host_port.split(address)
+    return scheme, host.lower(), port
 
 
 def _ips(host: str) -> set[object]:

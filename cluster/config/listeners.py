@@ -21,6 +21,8 @@ import stat
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
+from kvorum._shared import host_port
+
 if TYPE_CHECKING:
     from native.edge import Edge
 
@@ -43,8 +45,8 @@ def path(url: str) -> str:
 
 def host_and_port(url: str) -> tuple[str, int]:
     """The host and port of a TCP URL. An IPv6 host has no brackets, and its zone follows a plain %."""
-    host, _, port = url.partition("://")[2].rpartition(":")
-    return host.strip("[]").replace("%25", "%", 1), int(port)
+    host, port = host_port.split(url)
+    return host.replace("%25", "%", 1), int(port)
 
 
 def address(url: str) -> tuple[int, str | tuple[Any, ...]]:

@@ -17,6 +17,7 @@ from cluster.deploy.inventory import Inventory, Package
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal
 from cluster.deploy.upgrades import numbers
+from kvorum._shared import host_port
 from kvorum._shared.overview import thresholds
 
 GIB = 1 << 30
@@ -165,7 +166,7 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
         if name.startswith("listen-")
         for url in settings.listed(machine.settings, name)
     )
-    ports = {int(port) for url in urls if (port := url.rpartition(":")[2]).isdigit()}
+    ports = {int(port) for url in urls if (port := host_port.split(url).port).isdigit()}
     if machine.facts.etcd:  # the move from etcd stops etcd before the member starts
         ports -= set(machine.facts.etcd.ports)
     if (busy := sorted(ports & set(system.busy_ports))) and not machine.facts.unit().running:

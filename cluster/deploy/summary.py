@@ -12,6 +12,7 @@ from cluster.deploy.facts import Facts
 from cluster.deploy.inventory import Inventory
 from cluster.deploy.keyring import Keyring
 from cluster.deploy.run import SKIPPED, Run
+from kvorum._shared import host_port
 
 CONNECT_SECONDS = 2.0
 
@@ -42,8 +43,8 @@ def _usage(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -
 
 
 def _is_reachable(endpoint: str) -> bool:
-    host, _, port = endpoint.rpartition(":")
-    with suppress(OSError, ValueError), socket.create_connection((host.strip("[]"), int(port)), CONNECT_SECONDS):
+    host, port = host_port.split(endpoint)
+    with suppress(OSError, ValueError), socket.create_connection((host, int(port)), CONNECT_SECONDS):
         return True
     return False
 

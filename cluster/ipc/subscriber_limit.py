@@ -20,6 +20,7 @@ import zmq
 from cluster.ipc import sockets
 from cluster.runtime import log
 from cluster.runtime.cells import Counter
+from kvorum._shared import host_port
 
 _FAILED = zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
 _EVENT = struct.Struct("=HI")
@@ -40,7 +41,7 @@ class SubscriberLimit:
         self.fd = int(self._monitor.FD)
         """A descriptor that is readable when `tick` might have work. Call `tick` soon: libzmq blocks while the
         monitor's queue is full."""
-        self._port = int(socket.getsockopt_string(zmq.LAST_ENDPOINT).rpartition(":")[2])
+        self._port = int(host_port.split(socket.getsockopt_string(zmq.LAST_ENDPOINT)).port)
         self._limit = limit
         self._refused = refused
         self._unauthenticated: dict[int, None] = {}  # the oldest first

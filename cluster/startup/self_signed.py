@@ -26,6 +26,7 @@ from cluster.config.peer_tls import PeerTls
 from cluster.config.tls import Tls
 from cluster.ipc.job_entry import enter
 from cluster.runtime import log
+from kvorum._shared import host_port
 from kvorum._shared.filesystem import sync_dir
 from native.edge import TlsError
 
@@ -96,7 +97,7 @@ def _hosts(urls: Sequence[str]) -> list[str]:
             if re.fullmatch(r"[A-Za-z0-9._-]+", os.path.basename(path)):
                 hosts.append(os.path.basename(path))
             continue
-        host = url.partition("://")[2].rpartition(":")[0].strip("[]")
+        host = host_port.split(url).host
         try:
             hosts.append(str(ipaddress.ip_address(host)))
         except ValueError:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from kvorum._shared import host_port
 from kvorum._shared.spelling import closest
 from kvorum.core.endpoints import ETCD_PORT
 from kvorum.ctl.base import unsupported_flags
@@ -42,7 +43,7 @@ def etcdctl_endpoints(environment: Mapping[str, str], *, has_tls: bool) -> list[
         if "://" in text or text.startswith(("unix:", "unixs:")):
             found.append(text)
         elif has_tls:
-            found.append(text if text.rpartition(":")[2].isdigit() else f"{text}:{ETCD_PORT}")
+            found.append(text if host_port.split(text).port.isdigit() else f"{text}:{ETCD_PORT}")
         else:
             found.append(f"http://{text}")
     if listed and not found:  # as from "$A,$B". The default would be another server

@@ -15,6 +15,7 @@ from kvorum import errors
 from kvorum._connections import tls_causes
 from kvorum._connections.grpc.dialing import tls_context
 from kvorum._connections.resolver import Rotation
+from kvorum._shared import host_port
 from kvorum.core.client_urls import Tls
 from kvorum.core.endpoints import ETCD_PORT
 
@@ -36,7 +37,7 @@ class Url:
         self.scheme = parts.scheme
         self.host = parts.hostname
         self.port = parts.port or ETCD_PORT
-        self.address = f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        self.address = host_port.join(self.host, self.port)
         self.tls = tls
         self.rotation = Rotation()
         self.dialed_host = self.host

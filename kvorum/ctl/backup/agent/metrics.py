@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Literal, NamedTuple, get_args
 
+from kvorum._shared import host_port
 from kvorum._shared.http import LimitedServer, Response
 from kvorum.ctl.backup.agent.readiness import Readiness
 
@@ -135,13 +136,14 @@ def serve(metrics: BackupMetrics, address: str) -> Iterator[int]:
 
     Raises ValueError for a malformed address, and OSError if it cannot be used.
     """
-    host, _, port = address.removeprefix("http://").rpartition(":")
-    if not (host and port.isascii() and port.isdigit() and int(port) < 1 << 16):
+    host, port = host_port.split(address)
+    has_other_scheme = "://" in address.removeprefix("http://")
+    if has_other_scheme or not (host and port.isascii() and port.isdigit() and int(port) < 1 << 16):
         raise ValueError(f"the address for metrics must be HOST:PORT, not {address!r}")
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as listener:
         try:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            listener.bind((host.strip("[]"), int(port)))
+            listener.bind((host, int(port)))
             listener.listen()
         except OSError as error:
             raise OSError(f"cannot serve metrics at {address}: {error.strerror}") from error
