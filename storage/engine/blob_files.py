@@ -22,6 +22,7 @@ from math import inf
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from kvorum._shared import varint
 from native._wal import lib
 from storage import row_keys
 from storage.engine.blob_garbage import BlobFile
@@ -119,18 +120,13 @@ def saved_bytes(path: Path) -> int:
                 break
             file.seek(key_size, os.SEEK_CUR)
             # A compressed value begins with its uncompressed length.
-            saved += _varint(file.read(5)) - value_size
+            try:
+                uncompressed_size, _ = varint.read(file.read(5), 0)
+            except ValueError:
+                break
+            saved += uncompressed_size - value_size
             at = file.seek(following)
     return max(saved, 0)
-
-
-def _varint(data: bytes) -> int:
-    number = 0
-    for place, byte in enumerate(data):
-        number |= (byte & 0x7F) << 7 * place
-        if byte < 0x80:
-            break
-    return number
 
 
 def located(store: Path, damage: StoreDamaged, seconds: float = inf) -> StoreDamaged:

@@ -12,6 +12,7 @@ from typing import Any
 
 from cluster.ipc.origins import Origin
 from cluster.runtime import log
+from kvorum._shared import varint
 from kvorum._shared.printable import printable
 from kvorum.errors import Code
 from kvorum.wire import METHODS, Method
@@ -90,8 +91,11 @@ def first_key(descriptor: Any, head: bytes) -> tuple[bytes, bool]:
     """
     at = 0
     while at < len(head):
-        tag, at = _varint(head, at)  # the low 3 bits are the wire type, and the rest is the field's number
-        number, at = _varint(head, at)  # the value of a varint field, or else the length of the content
+        try:
+            tag, at = varint.read(head, at)  # the low 3 bits are the wire type, and the rest is the field's number
+            number, at = varint.read(head, at)  # the value of a varint field, or else the length of the content
+        except ValueError:  # `head` ends here, or is not protobuf
+            break
         if tag & 7 == _VARINT:
             continue
         if tag & 7 != _LENGTH_DELIMITED:
@@ -106,13 +110,3 @@ def first_key(descriptor: Any, head: bytes) -> tuple[bytes, bool]:
             if key:
                 return key, complete
     return b"", True
-
-
-def _varint(data: bytes, at: int) -> tuple[int, int]:
-    """The number at `at`, and the position after it."""
-    number = 0
-    for count, byte in enumerate(data[at:]):
-        number |= (byte & 0x7F) << 7 * count
-        if byte < 0x80:
-            return number, at + count + 1
-    return number, len(data)

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from kvorum._shared import varint
 from kvorum._shared.json_codec import Field, is_repeated, text_of
 from kvorum.etcd_pb2 import KeyValue
 from native import edge
@@ -65,7 +66,7 @@ def _runs(data: bytes, kind: type[Message], at: int, end: int) -> Generator[byte
     # The fields that are lists of KeyValues. C converts their records at once; other runs are only delimited here.
     kv_lists = [one.number for one in fields if one.message_type is KeyValue.DESCRIPTOR and is_repeated(one)]
     while at < end:
-        number = _varint(data, at)[0] >> 3
+        number = varint.read(data, at)[0] >> 3
         text, after = edge.json_key_values(data, at, end, KEY_VALUES_BYTES) if number in kv_lists else (b"", at)
         run = Run(at, at, after, text) if text else _run(data, at, end)
         runs.setdefault(number, []).append(run)
@@ -78,13 +79,13 @@ def _run(data: bytes, start: int, end: int) -> Run:
     """The run that begins at `start`: one record, and the following ones of the same field up to SLICE_BYTES."""
     at = start
     payload = 0
-    first_tag = _varint(data, start)[0]
+    first_tag = varint.read(data, start)[0]
     while at < end:
-        tag, body = _varint(data, at)
+        tag, body = varint.read(data, at)
         if tag & 7 == _DELIMITED:
-            length, body = _varint(data, body)
+            length, body = varint.read(data, body)
         elif tag & 7 == _VARINT:
-            length = _varint(data, body)[1] - body
+            length = varint.read(data, body)[1] - body
         else:
             length = 8 if tag & 7 == _FIXED64 else 4
         # `payload` is 0 at the first record, which belongs to the run whatever its size.
@@ -93,17 +94,6 @@ def _run(data: bytes, start: int, end: int) -> Run:
         payload = payload or body
         at = body + length
     return Run(start, payload, at)
-
-
-def _varint(data: bytes, at: int) -> tuple[int, int]:
-    """Decode the varint at offset `at`. Returns its value and the offset after it."""
-    value = 0
-    shift = 0
-    while data[at] >= 0x80:
-        value = value | (data[at] & 0x7F) << shift
-        shift = shift + 7
-        at = at + 1
-    return value | data[at] << shift, at + 1
 
 
 def _is_large_message(field: Field, run: Run) -> bool:

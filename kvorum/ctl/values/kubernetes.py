@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
+from kvorum._shared import varint
+
 MAGIC = b"k8s\0"
 BYTES_MAX = 256 << 10
 LINES_MAX = 10_000
@@ -131,29 +133,19 @@ def _fields(raw: bytes) -> Iterator[_Field]:
     """Yield the fields of a protobuf message. Raises ValueError where `raw` is not protobuf."""
     offset = 0
     while offset < len(raw):
-        tag, offset = _varint(raw, offset)
+        tag, offset = varint.read(raw, offset)
         number, wire_type = divmod(tag, 8)
         if not 0 < number < 1 << 29:
             raise ValueError("invalid field number")
         if wire_type == _VARINT:
-            integer, offset = _varint(raw, offset)
+            integer, offset = varint.read(raw, offset)
             yield _Field(number, integer - (1 << 64) if integer >> 63 else integer)
             continue
         if wire_type == _DELIMITED:
-            length, offset = _varint(raw, offset)
+            length, offset = varint.read(raw, offset)
         elif wire_type in _FIXED_BYTES:
             length = _FIXED_BYTES[wire_type]
         else:
             raise ValueError("invalid wire type")
         yield _Field(number, raw[offset : offset + length], offset + length > len(raw))
         offset += length
-
-
-def _varint(raw: bytes, offset: int) -> tuple[int, int]:
-    """The varint at `offset`, and the offset after it."""
-    integer = 0
-    for index, byte in enumerate(raw[offset : offset + 10]):
-        integer |= (byte & 0x7F) << 7 * index
-        if byte < 0x80 and integer < 1 << 64:
-            return integer, offset + index + 1
-    raise ValueError("invalid varint")
