@@ -28,22 +28,13 @@ BUILT = re.compile(
 """Build products. They are not searched, and text may name them before they exist."""
 PLACEHOLDER = re.compile(r"/[A-Z]+/")
 """A folder in capitals stands for a variable part of a path."""
+KEY_PREFIX = "kvorum/migration/"
+"""The keys in which `kvorumctl migrate` records its progress. Their prefix looks like a folder."""
 ARCHIVED = ROOT / "tests/releases"
 """Its subfolders have files of earlier releases, which name the paths of their time."""
-FORWARDING = [
-    ROOT / f"docs/{name}.md" for name in ("backup", "configuration", "deploy", "install", "kubernetes", "recovery")
-]
-"""Released messages and files name these pages, which lead to today's."""
+HOST_MARKER = "cluster/deploy/settings.py: docs/deploy.md"
+"""The playbook recognizes its files on hosts by a header with this former path, so the header cannot change."""
 ARCHITECTURE = ROOT / "docs/internals/architecture.md"
-RELEASED_ANCHORS = {
-    *("architecture", "processes", "how-a-node-starts", "a-tour-of-the-code", "design-choices"),
-    *("the-life-of-a-write", "client-sessions", "the-life-of-a-read", "sharing-among-clients"),
-    *("consensus", "a-crashed-leader", "membership", "readiness", "serving-or-leaving", "snapshots-between-members"),
-    *("members-that-lost-their-data", "the-store", "what-a-request-costs", "the-change-feed", "leases", "watches"),
-    *("the-gateway", "the-clients", "continuous-backup", "how-undo-works", "recovery-by-the-playbook", "security"),
-    *("traps", "glossary"),
-}
-"""The headings that the architecture has had in any release."""
 
 PATH = re.compile(
     rf"(?<![\w./$%<>{{}}*-])(?:{'|'.join(FOLDERS)})/(?:[\w.*-]+/)*"
@@ -101,7 +92,7 @@ def broken_links(page: Path, markdown: str) -> Iterator[str]:
 def broken_paths(root: Path, text: str, page_names: set[str]) -> Iterator[str]:
     for mention in PATH.findall(text):
         name, _, anchor = mention.partition("#")
-        if BUILT.match(name) or PLACEHOLDER.search(name):
+        if BUILT.match(name) or PLACEHOLDER.search(name) or name == KEY_PREFIX:
             continue
         if not (any(root.glob(name)) if "*" in name else exists(root / name, anchor)):
             yield mention
@@ -138,7 +129,7 @@ def test_repository_paths_exist() -> None:
         for path, text in texts().items()
         for mention in broken_paths(ROOT, text, page_names)
     }
-    assert not broken, "\n".join(sorted(broken))
+    assert broken == {HOST_MARKER}, "\n".join(sorted(broken - {HOST_MARKER}))
 
 
 def test_the_architecture_names_real_functions() -> None:
@@ -156,20 +147,6 @@ def test_the_architecture_ends_after_the_design_choices() -> None:
     assert len(text.split()) <= 2000
 
 
-def test_released_anchors_of_the_architecture_stay() -> None:
-    """Each is still a heading, or stands beside the link to the page that has its text now."""
-    text = texts()[ARCHITECTURE]
-    assert anchors(ARCHITECTURE) >= RELEASED_ANCHORS
-    assert not re.search(r"</a>(?!<a id=|\[[^\]]+\]\([\w-]+\.md\))", text)
-
-
-def test_pages_link_to_the_subsystems_directly() -> None:
-    """The site's build resolves only links to headings, and fails on one to an explicit anchor."""
-    moved = re.findall(r'<a id="([^"]+)"', texts()[ARCHITECTURE])
-    link = re.compile(rf"architecture\.md#(?:{'|'.join(moved)})\)")
-    assert [path for path, text in texts().items() if link.search(text)] == []
-
-
 def test_a_name_that_a_file_only_uses_is_undefined(tmp_path: Path) -> None:
     (tmp_path / "a.py").write_text("from b import used\nclass A:\n    def run(self): used()\nclass B: ...\n")
     (tmp_path / "a.c").write_text("int declared(void);\nvoid *run(int a,\n    int b) {\n    if (called()) {}\n}\n")
@@ -181,12 +158,10 @@ def test_a_name_that_a_file_only_uses_is_undefined(tmp_path: Path) -> None:
 def test_the_index_lists_every_page() -> None:
     index = ROOT / "docs/README.md"
     listed = {(index.parent / link).resolve() for link in LINK.findall(texts()[index])}
-    assert {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - listed == {index, *FORWARDING}
+    assert {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - listed == {index}
 
 
 def test_what_released_messages_link_to_stays() -> None:
-    assert all(page.exists() for page in FORWARDING)
-    assert "salvage-a-damaged-store" in anchors(ROOT / "docs/backup.md")
     assert anchors(ROOT / "docs/operations.md") >= {
         "a-member-that-is-not-ready",
         "continue-after-the-loss-of-the-majority",

@@ -19,7 +19,6 @@ REFERENCE = (
     *("errors", "recipes", "undo", "testing", "low-level"),
 )
 """The pages of docs/reference/, in the order of the sidebar."""
-FORWARDING = "<!-- Released messages link to this page. -->"
 
 project, release = "kvorum", __version__
 root_doc = "docs/README"
@@ -60,12 +59,6 @@ def _add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
         source[0] = source[0].replace("<!-- The site lists the pages of the reference here. -->\n", links)
 
 
-def _hide_forwarding_page(app: Sphinx, page: str, source: list[str]) -> None:
-    """Keep a page that only serves the links in released messages out of the sidebar and the search."""
-    if source[0].startswith(FORWARDING):
-        source[0] = f"---\norphan: true\nnosearch: true\n---\n{source[0]}"
-
-
 def _mark_diagrams(app: Sphinx, page: str, source: list[str]) -> None:
     """Turn each Mermaid block into the element that static/diagrams.js draws."""
     source[0] = re.sub(
@@ -90,7 +83,6 @@ def _finish(app: Sphinx, error: Exception | None) -> None:
 
 def setup(app: Sphinx) -> None:
     app.connect("source-read", _add_navigation)
-    app.connect("source-read", _hide_forwarding_page)
     app.connect("source-read", _mark_diagrams)
     app.connect("html-page-context", _load_mermaid)
     app.connect("build-finished", _finish)
