@@ -5,11 +5,11 @@ the password."""
 from __future__ import annotations
 
 import base64
-import codecs
 import os
 from typing import BinaryIO
 
 from cluster.config.settings import ConfigError
+from kvorum._shared.bounded_read import read_text
 
 BYTES_MAX = 72
 """The maximum length of a password. bcrypt would ignore further bytes."""
@@ -29,14 +29,10 @@ def file_text(path: str, label: str) -> str:
 
 
 def _text(file: BinaryIO, label: str) -> str:
-    content = file.read(FILE_BYTES_MAX + 1)
-    if len(content) > FILE_BYTES_MAX:
-        raise ConfigError(f"{label}: larger than {FILE_BYTES_MAX} bytes")
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return content.decode("utf-16" if is_utf16 else "utf-8-sig").rstrip("\r\n")
-    except UnicodeError:
-        raise ConfigError(f"{label}: expected text in UTF-8") from None
+        return read_text(file, FILE_BYTES_MAX).rstrip("\r\n")
+    except ValueError as error:
+        raise ConfigError(f"{label}: {error}") from None
 
 
 def checked(text: str, label: str) -> bytes:

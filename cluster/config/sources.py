@@ -15,7 +15,6 @@ ETCD_PORT_2379_TCP ...) are ignored silently. cluster/config/empty_values.py say
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
@@ -23,6 +22,7 @@ from typing import NamedTuple
 from cluster.config import empty_values, etcd_settings
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.config.values import Warn
+from kvorum._shared.bounded_read import read_text
 
 OTHER_VARIABLES = frozenset({"KVORUM_CONFIG_FILE", "KVORUM_PARENT", "KVORUM_FAILPOINT"})
 """The node's own KVORUM_* variables that are not settings."""
@@ -40,7 +40,6 @@ _KUBERNETES = re.compile(r"(?:KVORUM|ETCD)_(?:\w+_)?(?:SERVICE_HOST|SERVICE_PORT
 FILE_BYTES_MAX = 1 << 20
 _LISTS = ("URLS", "NAMES", "LIST", "ORIGINS")
 """The metavars of the settings that are lists."""
-_UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 class _Float(NamedTuple):
@@ -140,7 +139,7 @@ def _from_file(path: str, flags: Mapping[str, str], warn: Warn) -> dict[str, str
 
     content = _read(path)
     try:
-        toml = tomllib.loads(content.decode(_encoding(content)), parse_float=_Float)
+        toml = tomllib.loads(content, parse_float=_Float)
     except (ValueError, RecursionError) as wrong:
         if path.endswith(".toml"):
             raise ConfigError(f"--config-file {path}: not TOML: {wrong}") from wrong
@@ -153,28 +152,24 @@ def _from_file(path: str, flags: Mapping[str, str], warn: Warn) -> dict[str, str
     # The file is not TOML, so read it as etcd's YAML.
     from cluster.config import etcd_file
 
-    values = _translate_source(etcd_file.read(path, content, warn), str, label, warn, strict=False)
+    values = _translate_source(etcd_file.read(path, content.encode(), warn), str, label, warn, strict=False)
     for name, text in flags.items():
         if values.get(name, text) != text:
             warn(f"--{name} overrides {label(name)}; etcd would ignore the flag")
     return values
 
 
-def _read(path: str) -> bytes:
+def _read(path: str) -> str:
     try:
         with open(path, "rb") as file:
-            content = file.read(FILE_BYTES_MAX + 1)
+            content = read_text(file, FILE_BYTES_MAX)
     except OSError as error:
         raise ConfigError(f"--config-file {path}: {error.strerror}") from error
-    if len(content) > FILE_BYTES_MAX:
-        raise ConfigError(f"--config-file {path}: larger than {FILE_BYTES_MAX} bytes")
-    if not content.decode(_encoding(content), errors="replace").strip():  # as a failed template leaves it
+    except ValueError as error:
+        raise ConfigError(f"--config-file {path}: {error}") from None
+    if not content.strip():  # as a failed template leaves it
         raise ConfigError(f"--config-file {path}: the file is empty. If it is meant to have no settings, add a comment")
     return content
-
-
-def _encoding(content: bytes) -> str:
-    return "utf-16" if content.startswith(_UTF16_MARKS) else "utf-8-sig"
 
 
 def _as_text(path: str, name: str, value: object) -> str:

@@ -62,7 +62,7 @@ def test_values_of_other_types_in_the_file_are_refused(tmp_path: Path, content: 
 
 
 @pytest.mark.parametrize(
-    ("content", "reason"), [(None, "No such file"), (b"name = ", "not TOML"), (b"\xff", "not TOML")]
+    ("content", "reason"), [(None, "No such file"), (b"name = ", "not TOML"), (b"\xff", "expected text in UTF-8")]
 )
 def test_a_file_that_cannot_be_read_is_refused(tmp_path: Path, content: bytes | None, reason: str) -> None:
     file = tmp_path / "kvorum.toml"

@@ -19,6 +19,7 @@ from typing import Any
 
 from kvorum._shared.backup.objects import import_extra
 from kvorum._shared.backup.streams import CHUNK_BYTES, as_chunks
+from kvorum._shared.bounded_read import read_text
 from kvorum._shared.filesystem import is_file
 from kvorum._shared.key_paths import check_key_path
 
@@ -118,7 +119,7 @@ def _read_identities(path: str) -> Identities:
         raise EncryptionError(f"the identity file {path} is encrypted; give it as <(age --decrypt {path})")
     if text.startswith("-----BEGIN"):
         try:
-            return [pyrage.ssh.Identity.from_buffer(text.replace("\r\n", "\n").encode())]
+            return [pyrage.ssh.Identity.from_buffer(text.encode())]
         except pyrage.IdentityError:
             raise EncryptionError(f"{path} is not an Ed25519 or RSA key for SSH without a passphrase") from None
     identities = []
@@ -150,12 +151,12 @@ def _read_key_file(path: str, kind: str) -> str:
         raise EncryptionError(str(error)) from None
     try:
         with open(path, "rb") as file:
-            content = file.read(KEY_FILE_BYTES_MAX + 1)
+            # A comment may be in any encoding. A key with a replaced byte is refused when it is parsed.
+            return read_text(file, KEY_FILE_BYTES_MAX, errors="replace").replace("\r\n", "\n")
     except OSError as error:
         raise EncryptionError(f"cannot read the {kind} file {path}: {error.strerror}") from error
-    if len(content) > KEY_FILE_BYTES_MAX:
-        raise EncryptionError(f"the {kind} file {path} is larger than {KEY_FILE_BYTES_MAX >> 20} MiB")
-    return content.decode("utf-8-sig", "replace").replace("\r\n", "\n")
+    except ValueError as error:
+        raise EncryptionError(f"cannot read the {kind} file {path}: {error}") from None
 
 
 def _key_lines(text: str) -> list[tuple[int, str]]:

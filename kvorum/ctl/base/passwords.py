@@ -6,7 +6,6 @@ removed from the process title soon after startup.
 
 from __future__ import annotations
 
-import codecs
 import getpass
 import re
 import sys
@@ -43,15 +42,15 @@ def user(name: str, password: str, prompt: str = "Password: ") -> User | None:
 
 def from_file(path: str) -> str:
     """The password in a file, without a byte order mark and final line breaks, as a node reads --root-password-file."""
+    from kvorum._shared.bounded_read import read_text  # imported lazily to keep startup fast
+
     try:
         with open(path, "rb") as file:
-            content = file.read(_FILE_BYTES_MAX)
-        is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        password = content.decode("utf-16" if is_utf16 else "utf-8-sig").rstrip("\r\n")
+            password = read_text(file, _FILE_BYTES_MAX).rstrip("\r\n")
     except OSError as error:  # the path is not shown, because it may be the password itself
         raise Failure(Exit.BAD_ARGS, f"--password-file: {error.strerror}") from None
-    except UnicodeError:
-        raise Failure(Exit.BAD_ARGS, f"--password-file {path}: expected text in UTF-8") from None
+    except ValueError as error:
+        raise Failure(Exit.BAD_ARGS, f"--password-file {path}: {error}") from None
     if not password:
         raise Failure(Exit.BAD_ARGS, f"--password-file {path}: the password is empty")
     return password

@@ -137,6 +137,12 @@ def test_key_files_may_have_comments_several_keys_and_crlf(tmp_path: Path, key: 
     assert b"".join(decrypt(key.encrypt(b"data"), load_identities([tmp_path / "private"]))) == b"data"
 
 
+@pytest.mark.parametrize("encoding", ["utf-16", "latin-1"])
+def test_a_key_file_may_come_from_windows(tmp_path: Path, key: Key, encoding: str) -> None:
+    (tmp_path / "private").write_text(f"# Jürgen's\n{key.text}", encoding, newline="\r\n")
+    assert b"".join(decrypt(key.encrypt(b"data"), load_identities([tmp_path / "private"]))) == b"data"
+
+
 def test_ssh_keys(tmp_path: Path) -> None:
     private = ed25519.Ed25519PrivateKey.generate()
     public = private.public_key().public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
@@ -164,7 +170,7 @@ def test_bad_keys_are_explained_without_showing_a_secret(tmp_path: Path, key: Ke
         (load_identities, file("age-encryption.org/v1\n-> scrypt"), "is encrypted"),
         (load_identities, file("-----BEGIN OPENSSH PRIVATE KEY-----\n"), "without a passphrase"),
         (load_identities, file(""), "contains no key"),
-        (load_identities, file("#" * (2 << 20)), "larger than 1 MiB"),
+        (load_identities, file("#" * (2 << 20)), "larger than 1048576 bytes"),
         (load_identities, str(tmp_path / "missing"), "No such file"),
     ]
     for load, value, message in cases:
