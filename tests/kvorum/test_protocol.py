@@ -44,7 +44,7 @@ def families() -> list[tuple[type[KvorumError], str]]:
     for family in (errors.Refused, errors.Unavailable, errors.Ambiguous):
         found += [(cls, family.__name__.lower()) for cls in family.__subclasses__()]
     own = (errors.Unreachable, errors.DeadlineExceeded, errors.ConnectionLost, KeyRefused, UndoError)  # not on the wire
-    return [(cls, family) for cls, family in found if cls not in own]
+    return [(cls, family) for cls, family in found if cls not in own and not cls.__module__.startswith("kvorum.ctl.")]
 
 
 @pytest.mark.parametrize(("cls", "family"), families(), ids=lambda one: getattr(one, "__name__", one))

@@ -217,9 +217,9 @@ def closed_port():
 @pytest.fixture
 def defaults(server, closed_port, monkeypatch):
     """The default native port is closed, and `server` has the default client port."""
-    for module in ("core.protocols", "ctl.protocols"):
+    for module in ("core.protocols", "ctl.base.protocols"):
         monkeypatch.setattr(f"kvorum.{module}.DEFAULT_ENDPOINT", closed_port)
-    for module in ("core.protocols", "ctl.protocols", "ctl.options"):
+    for module in ("core.protocols", "ctl.base.protocols", "ctl.base.options"):
         monkeypatch.setattr(f"kvorum.{module}.DEFAULT_CLIENT_PORT", server.secure)
     monkeypatch.setattr("kvorum.ctl.base.environment.of_this_member", lambda _: {})
     monkeypatch.setattr("kvorum.ctl.base.options.Endpoints.convert", lambda *_: [closed_port])
