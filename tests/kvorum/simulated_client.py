@@ -1,8 +1,8 @@
 """A client's channels and transports on a simulated network, in simulated time.
 
-Only the sockets, the HTTP lookups and the members are simulated. A member responds at once, so all delays are round
-trips. The asyncio client pumps its transports whenever something is due. The synchronous client pumps the calls'
-transport only while a call waits, but its sockets work in their own threads meanwhile.
+Only the sockets, the lookups, the node key's file and the members are simulated. A member responds at once, so all
+delays are round trips. The asyncio client pumps its transports whenever something is due. The synchronous client pumps
+the calls' transport only while a call waits, but its sockets work in their own threads meanwhile.
 """
 
 from __future__ import annotations
@@ -17,26 +17,30 @@ from random import Random
 from typing import NamedTuple
 from unittest import mock
 
-from kvorum import errors, wire
+from kvorum import errors, keys, wire
 from kvorum import etcd_pb2 as pb
-from kvorum._connections import fallback, lookup, transport
-from kvorum._connections.etcd3 import endpoints_of
+from kvorum._connections import fallback, lookup, resolver, transport
 from kvorum._connections.resolver import NotFound
 from kvorum._connections.sockets import HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS
 from kvorum.core.call import Call
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
-from kvorum.core.connection import Identity
+from kvorum.core.connection import HANDSHAKE_REFUSED, NOT_KVORUM, Identity
 from kvorum.core.login import Login
 from kvorum.core.protocols import ProtocolRule
 from kvorum.core.watch import Watch
 from kvorum.core.watch_channel import WatchChannel
-from kvorum.keys import Keyring
+from kvorum.keys import Curve, Keyring, Referral
 from kvorum.sync.watch_thread import HELLO_SECONDS
 from kvorum.wire import Kind, Method
 
 CLUSTER = 7
-CLIENT_PORT, REQUEST_PORT, WATCH_PORT = 2379, 2381, 2382
+CLIENT_PORT, REQUEST_PORT, WATCH_PORT, METRICS_PORT = 2379, 2381, 2382, 2383
+NAME = "members.test"
+"""A host name with the addresses of all members. A lookup or a gRPC connection reaches each of them in turn."""
+NODE_KEY_FILE = "/run/kvorum/node.key"
+NODE_KEY = Curve(b"node", b"node", b"node")
+GIVEN_KEY = Curve(b"cluster", b"public", b"secret")
 ZEROMQ_SILENCE_SECONDS = (HEARTBEAT_MS + HEARTBEAT_TIMEOUT_MS) / 1000
 GRPC_SILENCE_SECONDS = GrpcOptions().keepalive_seconds + GrpcOptions().keepalive_timeout_seconds
 LOOKUP_ROUND_TRIPS = 2
@@ -49,6 +53,16 @@ class Protocol(NamedTuple):
     round_trips: int
     is_etcd: bool = False
     has_curve: bool = False
+    has_tls: bool = False
+    is_local: bool = False
+    is_library: bool = True
+    is_default: bool = False
+    member_id: int = 0
+
+    def choose(self, host):
+        rule = ProtocolRule(GrpcOptions(is_library=self.is_library), has_tls=self.has_tls, has_curve=self.has_curve)
+        rule.is_default = self.is_default
+        return rule.choose(self.endpoint.format(host), self.member_id)
 
 
 PROTOCOLS = {
@@ -65,17 +79,30 @@ PROTOCOLS = {
 
 @dataclass
 class Member:
-    """`state` is "serving", "dead" (it refuses connections), "frozen", "leaderless" or "refusing" (the client's
-    key)."""
+    """A member, and what the client meets at its ports.
+
+    `state` is "serving", "dead" (it refuses connections), "frozen", "leaderless", "refusing" (the client's key), or
+    "outage" (it is dead behind a proxy, which has its client port).
+
+    `native_port` is "open", "closed", "silent", "other process" (with the same IDs), "other cluster", or "impostor"
+    (without the node key).
+
+    `client_port` is "open", "silent" (to ZeroMQ, as etcd's), "tls" (it responds to no lookup) or "other CA".
+    """
 
     id: int
     round_trip: float
     state: str = "serving"
     is_removed: bool = False
+    network: str = "10.0.0"
+    native_port: str = "open"
+    client_port: str = "open"
+    has_node_key: bool = False
+    instance_id: str = ""
 
     @property
     def host(self):
-        return f"10.0.0.{self.id}"
+        return f"{self.network}.{self.id}"
 
     @property
     def endpoint(self):
@@ -86,29 +113,37 @@ class Member:
 class Socket:
     """Stands for a ZeroMQ socket or a GrpcSocket."""
 
-    def __init__(self, world, address):
+    def __init__(self, world, address, curve):
         self._world = world
+        self.address = address
         self._is_grpc = isinstance(address, ClientUrl)
+        self.port = int(address.rpartition(":")[2])
         self.member = world.member_at(address)
+        self.server = self.member.native_port if self.port == REQUEST_PORT else "open"
         self.fds = (next(world.numbers),)
-        self.curve = None
+        self.curve = None if self._is_grpc else curve
+        world.record("dial", str(address), self._is_grpc, self.curve)
         self.up = self.foreign = self.timed_out = self.is_key_refused = False
         self.unread = self.monitor_unread = True
         self.reason = ""
         self.is_stalled = self.is_closed = False
+        self.has_requests = False
         self._has_handshake = False
         self._ending = ""
         self._arrived = deque()
         self._handshake_at = world.now + world.protocol.round_trips * self.member.round_trip
-        self._begin(is_client_port=address.endswith(f":{CLIENT_PORT}"))
+        self._begin(is_client_port=self.port == CLIENT_PORT)
 
     def _begin(self, is_client_port):
         member, after = self.member, self._world.after
-        if member.state == "dead":
+        is_foreign = is_client_port and not self._is_grpc
+        if member.state == "dead" or self.server == "closed" or (member.state == "outage" and not is_client_port):
             after(member.round_trip, lambda: self.end("connection refused"))
-        elif member.state == "frozen":
+        elif member.state == "frozen" or self.server == "silent" or (is_foreign and member.client_port == "silent"):
             self.is_stalled = True
-        elif is_client_port and not self._is_grpc:
+        elif self.curve == NODE_KEY and self.server == "impostor":
+            after(2 * member.round_trip, lambda: self.end("does not use CURVE"))
+        elif is_foreign:
             self.foreign = True
             after(2 * member.round_trip, lambda: self.end("does not speak ZeroMQ"))
         elif member.state == "refusing":
@@ -144,10 +179,34 @@ class Socket:
     def _respond(self, batch):
         if self.is_stalled or self._ending:
             return
-        responses = (self._world.response(self.member, one, self._is_grpc) for one in wire.decode(batch))
-        if response := b"".join(responses):
+        if response := b"".join(map(self._response, wire.decode(batch))):
             self._arrived.append(response)
             self._world.readable.add(self.fds[0])
+
+    def _response(self, record):
+        if record.method != Method.HELLO:
+            self.has_requests = True
+        elif failure := self._hello_failure():
+            status, text = failure
+            return wire.encode(record.method, Kind.REPLY, status, record.id, text)
+        return self._world.response(self.member, record, self._is_grpc, self.server)
+
+    def _hello_failure(self):
+        """The status and the text with which Hello fails, or None."""
+        member = self.member
+        key_file = NODE_KEY_FILE if member.has_node_key else ""
+        if self._is_grpc:
+            if member.state == "outage":
+                return errors.Code.UNAVAILABLE, b"the proxy has no server"
+            if self.port != CLIENT_PORT or member.client_port == "other CA":
+                return HANDSHAKE_REFUSED, b"the handshake has failed: name its CA with --cacert"
+            if self._world.protocol.is_etcd and self.address.options.needs_kvorum:
+                return NOT_KVORUM, b"this is an etcd"
+        elif self.port == METRICS_PORT:
+            return errors.Code.FAILED_PRECONDITION, Referral(member.endpoint.native, member.id, key_file).encode()
+        elif key_file and self.curve is None and self.server != "impostor":
+            return errors.Code.UNAUTHENTICATED, Referral(key_file=key_file).encode()
+        return None
 
     def receive(self):
         return self._arrived.popleft() if self._arrived else None
@@ -159,47 +218,39 @@ class Socket:
 
     def abandon(self, reason):
         self.reason = reason
+        self._arrived.clear()
 
     def close(self):
+        self._world.record("close", str(self.address))
         self.is_closed = True
 
 
-class Lookup:
-    """Stands for Hello over HTTP. It is its own `done`."""
+class Done(NamedTuple):
+    """Stands for the socket that signals the end of a lookup."""
 
-    def __init__(self, world, endpoint, before=""):
-        self.before, self.result, self.done = before, None, self
-        self._world = world
-        self._fd = next(world.numbers)
-        member = world.member_at(endpoint)
-        if member.state == "dead":
-            self._finish(member.round_trip, NotFound("connection refused"))
-        elif member.state != "frozen":
-            found = member.endpoint.native, Identity(member.id, CLUSTER)
-            is_etcd = world.protocol.is_etcd
-            self._finish(LOOKUP_ROUND_TRIPS * member.round_trip, lookup.NoNativePort("etcd") if is_etcd else found)
-
-    def _finish(self, seconds, result):
-        def finish():
-            self.result = result
-            self._world.readable.add(self._fd)
-
-        self._world.after(seconds, finish)
+    fd: int
 
     def fileno(self):
-        return self._fd
+        return self.fd
 
     def close(self):
         pass
 
 
 class World(ExitStack):
-    """Members at these distances, and one client that lists the first `listed` of them. Use it in a `with`."""
+    """Members at these distances, and one client that lists the first `listed` of them. Use it in a `with`.
+
+    `protocol` is a Protocol or its name in PROTOCOLS. `trace` gets the client's dials and lookups, with their times.
+    """
 
     def __init__(self, protocol, round_trips, *, listed=None, is_sync=False, has_user=False, seed=None):
         super().__init__()
-        self.protocol = PROTOCOLS[protocol]
-        self.members = [Member(id, round_trip) for id, round_trip in enumerate(round_trips, 1)]
+        self.protocol = PROTOCOLS.get(protocol, protocol)
+        network = "127.0.0" if self.protocol.is_local else "10.0.0"
+        self.members = [Member(id, round_trip, network=network) for id, round_trip in enumerate(round_trips, 1)]
+        self.trace = []
+        self.is_key_readable = True
+        self._turns = itertools.count()
         self.now = 1000.0
         self.numbers = itertools.count(1)
         self.readable = set()
@@ -211,10 +262,8 @@ class World(ExitStack):
         self._has_user = has_user
         self._hello = None
         self._hello_at = math.inf
-        rule = ProtocolRule(GrpcOptions(is_library=True), has_curve=self.protocol.has_curve)
-        texts = [self.protocol.endpoint.format(member.host) for member in self.members[:listed]]
         self.calls = Channel.to(
-            endpoints_of(texts, None, None, rule),
+            [self.protocol.choose(member.host) for member in self.members[:listed]],
             Random(seed or 0),
             discover=True,
             spread=seed is not None,
@@ -223,19 +272,62 @@ class World(ExitStack):
             exactly_once=True,
         )
         self.watches = WatchChannel(Random(seed or 0), has_user=has_user, calls=self.calls)
-        self._call_transport = fallback.FallbackTransport(self.calls, id, id, Keyring())
-        self._watch_transport = transport.WatchTransport(self.watches, id, id)
+        self.keys = Keyring()
+        self.keys.given = GIVEN_KEY if self.protocol.has_curve else None
+        self._call_transport = fallback.FallbackTransport(self.calls, id, id, self.keys)
+        self._watch_transport = transport.WatchTransport(self.watches, id, id, self.keys)
         self.enter_context(mock.patch.object(transport, "_socket", self._new_socket))
-        self.enter_context(mock.patch.object(lookup, "_Lookup", lambda _, *rest: Lookup(self, *rest)))
-        self.enter_context(mock.patch.object(fallback, "Lookup", lambda _, endpoint: Lookup(self, endpoint)))
+        self.enter_context(mock.patch.object(resolver.Lookup, "__init__", lambda *given: self._look_up(*given)))
+        self.enter_context(mock.patch.object(keys, "read_node_key", self._read_node_key))
 
     # ---- the network and the members
 
-    def _new_socket(self, address, *_):
-        self.sockets.append(Socket(self, address))
+    def record(self, *what):
+        self.trace.append((round(self.now, 4), *what))
+
+    def _new_socket(self, address, curve, _):
+        self.sockets.append(Socket(self, address, curve))
         return self.sockets[-1]
 
+    def _read_node_key(self, path):
+        return (NODE_KEY, 0) if path == NODE_KEY_FILE and self.is_key_readable else None
+
+    def _look_up(self, job, find, address):
+        """Start a resolver.Lookup: of a host name, or of a native port by Hello over HTTP."""
+
+        def finish():
+            job.result = result
+            self.readable.add(job.done.fd)
+
+        job.result = None
+        job.done = Done(next(self.numbers))
+        if find is resolver.resolve:
+            self.record("resolve", str(address))
+            result = [resolver.at_address(address, member.host) for member in self.members]
+            self.after(self.members[0].round_trip, finish)
+            return
+        self.record("look up", str(address))
+        member = self.member_at(address)
+        result = self._lookup_result(member, address)
+        if member.state != "frozen":
+            self.after(member.round_trip * (1 if member.state == "dead" else LOOKUP_ROUND_TRIPS), finish)
+
+    def _lookup_result(self, member, address):
+        if member.state == "dead":
+            return NotFound("connection refused")
+        if not address.endswith(f":{CLIENT_PORT}"):
+            return NotFound("it is a native port")
+        if member.state == "outage":
+            return lookup.ProxyOutage("status 502; advice")
+        if member.client_port in ("tls", "other CA"):
+            return lookup.NoHttp("no answer to HTTP; advice")
+        if self.protocol.is_etcd:
+            return lookup.NoNativePort("etcd; advice")
+        return member.endpoint.native, Identity(member.id, CLUSTER, member.instance_id)
+
     def member_at(self, address):
+        if NAME in address:
+            return self.members[next(self._turns) % len(self.members)]
         return next(member for member in self.members if f"//{member.host}:" in address)
 
     def open_sockets(self, member):
@@ -244,9 +336,10 @@ class World(ExitStack):
     def after(self, seconds, action):
         heapq.heappush(self._events, (self.now + seconds, next(self.numbers), action))
 
-    def response(self, member, record, is_grpc):
-        """The encoded response to a record, or b"" if it gets none."""
-        header = pb.ResponseHeader(cluster_id=CLUSTER, member_id=member.id, revision=1)
+    def response(self, member, record, is_grpc, server):
+        """The encoded response to a record, or b"" if it gets none. `server` is a value of Member.native_port."""
+        cluster = CLUSTER + 1 if server == "other cluster" else CLUSTER
+        header = pb.ResponseHeader(cluster_id=cluster, member_id=member.id, revision=1)
         needs_leader = record.method not in (0, Method.HELLO, Method.STATUS) and record.kind != Kind.STREAM_CLOSE
         if member.state == "leaderless" and needs_leader:
             kind = Kind.REPLY if record.kind == Kind.CALL else Kind.STREAM_CLOSE
@@ -259,6 +352,7 @@ class World(ExitStack):
             return b""
         if record.method == Method.HELLO:
             message = self._hello_response(member, record, is_grpc)
+            message.instance_id = member.instance_id if server == "open" else server
         else:
             message = {
                 Method.AUTHENTICATE: pb.AuthenticateResponse(token="token"),

@@ -166,8 +166,8 @@ def test_a_member_that_only_responds_to_hello_is_left_after_one_call():
     with World("native", [NEAR] * 3) as world:
         respond = world.response
 
-        def response(member, record, is_grpc):
-            return respond(member, record, is_grpc) if member.id > 1 or record.method == Method.HELLO else b""
+        def response(member, record, *rest):
+            return respond(member, record, *rest) if member.id > 1 or record.method == Method.HELLO else b""
 
         world.response = response
         assert [world.call(1.0).error is None for _ in range(2)] == [False, True]
