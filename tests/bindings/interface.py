@@ -1,9 +1,9 @@
-"""Lists the public interface of the built Node and Java clients, and records it in tests/releases/.
+"""Lists the public interface of the built Node and Java clients, and records it in tests/releases/present/.
 
-    python -m tests.bindings.interface                  the working tree, after a deliberate addition
-    python -m tests.bindings.interface RELEASE TREE     a release; TREE is a checkout of it after `make bindings`
+    python -m tests.bindings.interface
 
-Each line is one promise, so a new name, overload or optional parameter only adds lines. No list may shrink.
+Each line is one promise, so a new name, overload or optional parameter only adds lines. Nothing is written if
+a recorded line is gone, unless the changelog names its removal (compatibility.REMOVED).
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ def java(classes: Path) -> set[str]:
     return lines
 
 
-def observe(language: str, tree: Path = ROOT) -> set[str]:
-    folder = tree / "bindings" / language
+def observe(language: str) -> set[str]:
+    folder = ROOT / "bindings" / language
     return node(folder / "build" / "src") if language == "node" else java(folder / "target" / "classes")
 
 
@@ -46,16 +46,13 @@ def missing(folder: str, language: str, present: set[str]) -> list[str]:
     return sorted(compatibility.recorded(folder, language) - present)
 
 
-def main(arguments: list[str]) -> None:
-    if len(arguments) not in (0, 2):
-        sys.exit(__doc__)
-    folder, tree = arguments or (PRESENT, ROOT)
+def main() -> None:
     for language in ("node", "java"):
-        lines, path = observe(language, Path(tree).absolute()), compatibility.path(folder, language)
-        if path.exists() and (lost := missing(folder, language, lines)):
-            sys.exit("\n".join(("The interface may only grow, but it has lost:", *lost)))
-        path.write_text("".join(f"{line}\n" for line in sorted(lines)))
+        lines = observe(language)
+        if lost := missing(PRESENT, language, lines):
+            sys.exit("\n".join(("The interface has lost lines that the changelog does not name:", *lost)))
+        compatibility.path(PRESENT, language).write_text("".join(f"{line}\n" for line in sorted(lines)))
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main()

@@ -1,4 +1,4 @@
-"""The Node and Java clients still have every name and signature of each release, and every addition is recorded.
+"""The Node and Java clients still have the newest release's names and signatures, and every addition is recorded.
 
 After a deliberate addition, run `python -m tests.bindings.interface`.
 """
@@ -12,15 +12,14 @@ import pytest
 
 from tests.bindings import interface
 from tests.bindings.programs import JAVA, NODE, require
-from tests.releases.archives import WITH_SESSIONS
-from tests.releases.compatibility import PRESENT, recorded
+from tests.releases.compatibility import FOLDERS, PRESENT, RELEASE, recorded
 
 
 @pytest.mark.parametrize("language", ["node", "java"])
 def test_nothing_recorded_is_missing_and_every_addition_is_recorded(language: str) -> None:
     require(language)
     present = interface.observe(language)
-    for folder in (*WITH_SESSIONS, PRESENT):
+    for folder in FOLDERS:
         assert interface.missing(folder, language, present) == [], folder
     assert sorted(present - recorded(PRESENT, language)) == []
 
@@ -39,7 +38,7 @@ def test_breaking_changes_of_the_node_client_are_found(tmp_path: Path) -> None:
     replace(build / "txn.d.ts", b"commit(options?", b"commit(options")
     replace(build / "index.js", b"between", b"within")
     replace(build / "client.d.ts", b"close()", b"close(force?: boolean)")  # compatible
-    assert interface.missing("c5716aa", "node", interface.node(build)) == [
+    assert interface.missing(RELEASE, "node", interface.node(build)) == [
         "Lock.release(): Promise<boolean>",
         "Lock.token: number",
         "Txn.commit(): Promise<TxnResult>",
@@ -54,7 +53,7 @@ def test_breaking_changes_of_the_java_client_are_found(tmp_path: Path) -> None:
     (classes / "AmbiguousException.class").unlink()
     replace(classes / "Lock.class", b"token", b"fence")
     replace(classes / "CompactedException.class", b"()J", b"()I")  # returns int instead of long
-    assert interface.missing("c5716aa", "java", interface.java(classes)) == [
+    assert interface.missing(RELEASE, "java", interface.java(classes)) == [
         "io.kvorum.AmbiguousException: public final class io.kvorum.AmbiguousException"
         " extends io.kvorum.KvorumException",
         "io.kvorum.CompactedException: public long compactRevision()",

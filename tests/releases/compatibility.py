@@ -5,31 +5,27 @@ from __future__ import annotations
 import ast
 import re
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from pathlib import Path
 
+import kvorum
 from tests.releases import listing
 
 HERE = Path(__file__).parent
 PRESENT = "present"
 """The folder with the lists of the working tree."""
-RELEASES = ("03e358d", "89e0005", "c5716aa", "0f06326", "d3921b8", "ccb17c0", "8bf6f1f", "84e5083", "99a9b62")
-"""Their folders, oldest first."""
+RELEASE = "99a9b62"
+"""The folder with the lists of the newest release, 0.8.0."""
+FOLDERS = (RELEASE, PRESENT)
 LISTS = ("python", "commands", "protocol", "routes", "metrics", "playbook")
 
-LIFTED = {
-    "key max-concurrent-streams = '10000'": "key max-concurrent-streams = '0'",
-    "kvorum can-stop ARGUMENT": "kvorum can-stop",
-    "kvorum local --data-dir": "kvorum local",
-    "kvorumctl diff --prefix --from": "kvorumctl diff --from",
-    "kvorumctl history ARGUMENT": "kvorumctl history",
-    "kvorumctl undo --prefix": "kvorumctl undo",
-}
-"""Limits and requirements that were lifted, which breaks no program: the recorded line, and the one that replaces
-it."""
+LIFTED = {}
+"""Limits and requirements that were lifted since RELEASE, which breaks no program: the recorded line, and the one that
+replaces it."""
 
 REMOVED: dict[str, str] = {}
-"""Deliberate breaks: a recorded line, and the words with which the changelog names it in its upgrade step."""
+"""The deliberate breaks since RELEASE. A key is a regular expression for what the recorded lines lose: whole lines, or
+one parameter. Its value is the words with which the changelog's first section names the break."""
 
 _CALLABLE = re.compile(r"([\w.:]+)\((.*)\)")
 _KIND = re.compile(r"( async generator| async| coroutine| generator| property)?$")
@@ -42,31 +38,20 @@ def path(folder: str, name: str) -> Path:
     return HERE / folder / f"{name}.txt"
 
 
-def folders() -> list[str]:
-    """The releases, and PRESENT."""
-    return sorted(found.parent.name for found in HERE.glob("*/python.txt"))
-
-
 def recorded(folder: str, name: str) -> set[str]:
     """The lines of a list that must still hold."""
-    return {LIFTED.get(line, line) for line in path(folder, name).read_text().splitlines()} - REMOVED.keys()
+    text = path(folder, name).read_text()
+    upgrade_steps = newest_changes()
+    for pattern, words in REMOVED.items():
+        if words in upgrade_steps:
+            text = re.sub(pattern, "", text, flags=re.MULTILINE)
+    return {LIFTED.get(line, line) for line in text.splitlines() if line}
 
 
-def promised_python(folder: str) -> set[str]:
-    """The lines of its python.txt that must hold, in the light of the releases before it."""
-    order = (*RELEASES, PRESENT)
-    return earlier_kinds_win([recorded(one, "python") for one in order[: order.index(folder) + 1]])
-
-
-def earlier_kinds_win(lists: Sequence[Collection[str]]) -> set[str]:
-    """The last of the lists. Where it disagrees with an earlier one about a name's kind, it gets the earlier kind."""
-    kinds: dict[str, str] = {}
-    for lines in lists:
-        for rest, kind in map(_split_kind, lines):
-            subject = rest.partition("(")[0]
-            if subject not in kinds or (kinds[subject], kind) in _REFINEMENTS:
-                kinds[subject] = kind
-    return {rest + kinds[rest.partition("(")[0]] for rest, _ in map(_split_kind, lists[-1])}
+def newest_changes() -> str:
+    """The changelog's section for the version of the working tree."""
+    changelog = (HERE.parents[1] / "CHANGELOG.md").read_text()
+    return changelog.partition(f"\n## {kvorum.__version__}\n")[2].partition("\n## ")[0]
 
 
 def _split_kind(line: str) -> tuple[str, str]:

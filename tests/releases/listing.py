@@ -1,7 +1,6 @@
 """Lists the parts of kvorum's interface that can be seen without a running node, one fact on each line.
 
-`python listing.py [RELEASE]` prints the lists of the kvorum that this Python has installed, as JSON. The file imports
-nothing from tests/, so the Python of a release can run it. Lines about Python names have these forms:
+Lines about Python names have these forms:
 
     kvorum:Client.close()                   a function, a method or a constructor
     kvorum.aio:Client.close() coroutine     also `generator` and `async generator`, as `inspect` tells them apart
@@ -20,10 +19,8 @@ import enum
 import functools
 import importlib
 import inspect
-import json
 import pkgutil
 import re
-import sys
 import typing
 import warnings
 from collections import defaultdict
@@ -32,50 +29,17 @@ from pathlib import Path
 from types import ModuleType
 
 import click
+from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto
 
 import kvorum
-
-_BOTH = {
-    **dict.fromkeys(("kvorum", "kvorum.errors", "kvorum.results", "kvorum.txn", "kvorum.wire"), "*"),
-    **dict.fromkeys(("kvorum.recipes", "kvorum.recipes.aio"), "*"),
-    "kvorum.aio": "Client Events Lease Responses client",
-    "kvorum.recipes.barrier": "Barrier DoubleBarrier",
-    "kvorum.recipes.counter": "Counter",
-    "kvorum.recipes.election": "Election Leader NotLeading",
-    "kvorum.recipes.lock": "Lock LockLost",
-    "kvorum.recipes.service": "Instance Service",
-    "kvorum.recipes.view": "View",
-}
-OFFERED = {
-    "03e358d": {
-        **_BOTH,
-        "kvorum.aio": "Client DIAL_SECONDS Events Lease Responses TIMEOUT_SECONDS client",
-        "kvorum.aiolease": "Lease",
-        "kvorum.core": "Call",
-        "kvorum.lease": "Lease",
-        "kvorum.pipeline": "Pending Pipeline WINDOW",
-        "kvorum.recipes.aioview": "View",
-        "kvorum.sync": "Client DIAL_SECONDS Lease SUBMITTED_MAX TIMEOUT_SECONDS client",
-        "kvorum.verbs": "*",
-        "kvorum.watcher": "Callback Events WatchTimedOut",
-        "kvorum.watches": "WatchOptions WatchTimedOut Watches",
-    },
-    "89e0005": {
-        **_BOTH,
-        **dict.fromkeys(("kvorum.core.api", "kvorum.core.auth", "kvorum.keys", "kvorum.sync"), "*"),
-        "kvorum.aio.lease": "Lease",
-        "kvorum.aio.watch": "Events Responses",
-        "kvorum.core.call": "Call TIMEOUT_SECONDS",
-        "kvorum.core.watch": "WatchOptions",
-        "kvorum.recipes.aio.view": "View",
-        "kvorum.sync.client": "Client SUBMITTED_MAX client",
-        "kvorum.sync.lease": "Lease",
-        "kvorum.sync.pipeline": "Pending Pipeline WINDOW",
-        "kvorum.sync.watch": "Callback Responses",
-    },
-}
-"""These releases did not mark their public names. They offered what their documents, docstrings and signatures name.
-"*" is a module's `__all__`, or without one all that the module defines. Later releases need no entry."""
+from cluster.cli import main as server_cli
+from cluster.config.settings import SETTINGS
+from cluster.deploy import inventory
+from cluster.gateway.http import json_gateway
+from cluster.gateway.methods import methods
+from kvorum import etcd_pb2, wire
+from kvorum.ctl.main import cli
+from tests.system.harness.cluster import ROOT
 
 _NOT_INSTANTIATED = {"Call", "Events", "Hold", "Instance", "Lease", "Pending", "Responses"}
 """Programs get objects of these classes from methods, so the constructors are private."""
@@ -89,22 +53,9 @@ def modules() -> list[ModuleType]:
         return [importlib.import_module(name) for name in names]
 
 
-def public_names(release: str = "") -> list[str]:
+def public_names() -> list[str]:
     """The public names, as module:name."""
-    if release not in OFFERED:
-        return [f"{module.__name__}:{name}" for module in modules() for name in vars(module).get("__all__", ())]
-    return [
-        f"{module}:{name}"
-        for module, names in OFFERED[release].items()
-        for name in (_defined(importlib.import_module(module)) if names == "*" else names.split())
-    ]
-
-
-def _defined(module: ModuleType) -> list[str]:
-    if hasattr(module, "__all__"):
-        return module.__all__
-    found = re.findall(r"^(?:(?:def|class) (\w+)|(\w+)(?:: .*)? = (?!TypeVar))", inspect.getsource(module), re.M)
-    return [name for name in map("".join, found) if not name.startswith("_")]
+    return [f"{module.__name__}:{name}" for module in modules() for name in vars(module).get("__all__", ())]
 
 
 def python(names: Iterable[str], *, repeat: bool = False) -> set[str]:
@@ -213,19 +164,11 @@ def _instance_attributes(cls: type) -> list[str]:
     return [instruction.argval for instruction in code if instruction.opname == "STORE_ATTR"]
 
 
-def server_module(name: str, in_03e358d: str) -> ModuleType:
-    """A module of the server, which 03e358d has under another name."""
-    has_packages = hasattr(importlib.import_module("cluster.config"), "__path__")
-    return importlib.import_module(name if has_packages else in_03e358d)
-
-
 def commands() -> set[str]:
     """Commands, flags, environment variables and the keys of the configuration file."""
-    from kvorum.ctl.main import cli
-
-    lines = {*_argparse("kvorum", server_module("cluster.cli.main", "cluster.cli")._parser())}
+    lines = {*_argparse("kvorum", server_cli._parser())}
     lines.update(_click("kvorumctl", cli))
-    for setting in server_module("cluster.config.settings", "cluster.settings").SETTINGS:
+    for setting in SETTINGS:
         lines.add(f"key {setting.name} = {setting.default!r}")
         lines.add(f"variable {setting.variable} sets {setting.name}")
     for module in modules():
@@ -241,7 +184,7 @@ def _argparse(command: str, parser: argparse.ArgumentParser) -> Iterator[str]:
             for name, below in action.choices.items():
                 yield from _argparse(f"{command} {name}", below)
             continue
-        if action.required and action.nargs != "*":  # before Python 3.13, argparse calls such an argument required
+        if action.required:
             required.append(action.option_strings[0] if action.option_strings else "ARGUMENT")
         for flag in action.option_strings:
             yield from _flag(f"{command} {flag}", bare=action.nargs in (0, "?"), value=action.nargs != 0)
@@ -274,7 +217,7 @@ def _click(command: str, parser: click.Command) -> Iterator[str]:
 
 def _is_refused(option: click.Option) -> bool:
     """Whether this is a flag of etcdctl that kvorumctl knows only to explain that it lacks it."""
-    return getattr(option.callback, "__module__", "") in ("kvorum.ctl.base.unsupported_flags", "kvorum.ctl.later")
+    return getattr(option.callback, "__module__", "") == "kvorum.ctl.base.unsupported_flags"
 
 
 def _flag(name: str, *, bare: bool, value: bool) -> list[str]:
@@ -283,9 +226,7 @@ def _flag(name: str, *, bare: bool, value: bool) -> list[str]:
 
 def protocol() -> set[str]:
     """The methods of the native protocol and of gRPC, and the messages of kvorum.etcd_pb2."""
-    from kvorum import etcd_pb2, wire
-
-    lines = {f"grpc {method.path}" for method in server_module("cluster.gateway.methods", "cluster.paths").methods()}
+    lines = {f"grpc {method.path}" for method in methods()}
     for method, shape in wire.METHODS.items():
         lines.add(f"native {method.name} = {method.value}: {shape.request.__name__} -> {shape.response.__name__}")
     messages = [*etcd_pb2.DESCRIPTOR.message_types_by_name.values()]
@@ -301,8 +242,6 @@ def protocol() -> set[str]:
 
 
 def _fields(message: typing.Any) -> Iterator[str]:
-    from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto
-
     proto = DescriptorProto()
     message.CopyToProto(proto)
     for field in proto.field:
@@ -316,23 +255,18 @@ def _unqualified(descriptor: typing.Any) -> str:
 
 
 def playbook() -> set[str]:
-    """The playbooks, the inventory's groups and variables, and the variables of `make deploy`. Empty before 0.3.0."""
-    root = Path(str(importlib.import_module("cluster").__file__)).parents[1]
-    if not (root / "ops/ansible").exists():
-        return set()
-    from cluster.deploy import inventory
-
-    script = (root / "ops/deploy.sh").read_text()
-    (recipe,) = re.findall(r"^deploy:.*\n((?:\t.*\n)+)", (root / "Makefile").read_text(), re.M)
+    """The playbooks, the inventory's groups and variables, and the variables of `make deploy`."""
+    script = (ROOT / "ops/deploy.sh").read_text()
+    (recipe,) = re.findall(r"^deploy:.*\n((?:\t.*\n)+)", (ROOT / "Makefile").read_text(), re.M)
     lists = ("names = ", "recoveries = ", "of_recoveries = ", "dry_runs = ")
     lines = "".join(line for line in script.splitlines() if "os.environ" in line or line.startswith(lists))
     passed_on = " ".join(re.findall(r'"([A-Z_ ]+)"', lines)).split()
-    collection = dict(re.findall(r"^(namespace|name): (\w+)$", (root / "ops/ansible/galaxy.yml").read_text(), re.M))
-    groups = [getattr(inventory, name) for name in ("MEMBERS", "MONITORING", "ETCD") if hasattr(inventory, name)]
+    collection = dict(re.findall(r"^(namespace|name): (\w+)$", (ROOT / "ops/ansible/galaxy.yml").read_text(), re.M))
+    groups = (inventory.MEMBERS, inventory.MONITORING, inventory.ETCD)
     return {
         *(
             "playbook {namespace}.{name}.".format(**collection) + path.stem
-            for path in root.glob("ops/ansible/playbooks/*.yml")
+            for path in ROOT.glob("ops/ansible/playbooks/*.yml")
         ),
         *(f"group {name}" for name in groups),
         *(f"variable {name}" for name in (*inventory.OF_CLUSTER, *inventory.OF_HOST)),
@@ -342,11 +276,9 @@ def playbook() -> set[str]:
 
 def json_paths() -> set[str]:
     """The paths of the JSON API that the server declares. tests/releases/probing.py tries them."""
-    has_gateway_http = (Path(str(importlib.import_module("cluster").__file__)).parent / "gateway/http").is_dir()
-    package = "cluster.gateway.http" if has_gateway_http else "cluster.http"
-    return set(server_module(f"{package}.json_gateway", "cluster.jsonway").PATHS)
+    return set(json_gateway.PATHS)
 
 
-if __name__ == "__main__":
-    lists = {"python": python(public_names(*sys.argv[1:])), "commands": commands(), "protocol": protocol()}
-    json.dump(lists | {"playbook": playbook(), "json_paths": json_paths()}, sys.stdout, default=sorted)
+def lists() -> dict[str, set[str]]:
+    """All lists of this module, by the names of their files."""
+    return {"python": python(public_names()), "commands": commands(), "protocol": protocol(), "playbook": playbook()}

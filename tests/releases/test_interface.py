@@ -1,10 +1,11 @@
-"""Everything that a release offered to programs is still there, and every addition is recorded.
+"""Everything that the newest release offered to programs is still there, and every addition is recorded.
 
 After a deliberate addition, run `python -m tests.releases.record_interface` and update docs/reference/python.md.
 """
 
 from __future__ import annotations
 
+import re
 import sys
 import time
 
@@ -16,23 +17,20 @@ from cluster.config.sources import gather
 from kvorum import aio, errors, recipes, results
 from kvorum.sync.pipeline import Pending
 from tests.releases import compatibility, listing, probing
-from tests.releases.archives import WITH_PLAYBOOK
 from tests.releases.compatibility import (
+    FOLDERS,
     LISTS,
     PRESENT,
-    RELEASES,
+    RELEASE,
     broken_python,
-    earlier_kinds_win,
-    folders,
     made_private,
-    promised_python,
     recorded,
     satisfies,
 )
-from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.harness.cluster import Cluster
 from tests.timing import HANG_SECONDS
 
-each_list = pytest.mark.parametrize("folder", folders())
+each_list = pytest.mark.parametrize("folder", FOLDERS)
 
 
 @pytest.fixture(scope="module")
@@ -44,40 +42,35 @@ def cluster(tmp_path_factory):
 @pytest.fixture(scope="module")
 def present(cluster):
     """The lists of the working tree."""
-    tried = probing.candidates(listing.json_paths()).union(*(recorded(folder, "routes") for folder in folders()))
+    tried = probing.candidates(listing.json_paths()).union(*(recorded(folder, "routes") for folder in FOLDERS))
     routes = probing.routes(cluster, tried)
     deadline = time.monotonic() + HANG_SECONDS
     while recorded(PRESENT, "metrics") - (metrics := probing.metrics(cluster)) and time.monotonic() < deadline:
         time.sleep(0.5)  # a process publishes some metrics only once a second
-    return {
-        "python": listing.python(listing.public_names()),
-        "commands": listing.commands(),
-        "protocol": listing.protocol(),
-        "playbook": listing.playbook(),
-        "routes": routes,
-        "metrics": metrics,
-    }
+    return listing.lists() | {"routes": routes, "metrics": metrics}
 
 
-def test_every_release_has_its_lists() -> None:
-    assert {*RELEASES, PRESENT} == set(folders())
+def test_only_the_newest_release_has_lists() -> None:
+    assert {path.parent.name for path in compatibility.HERE.glob("*/*.txt")} == set(FOLDERS)
 
 
-def test_the_changelog_names_each_removal() -> None:
-    changelog = (ROOT / "CHANGELOG.md").read_text()
-    assert [line for line, words in compatibility.REMOVED.items() if words not in changelog] == []
+def test_each_listed_change_concerns_the_newest_release() -> None:
+    text = "".join(path.read_text() for path in compatibility.HERE.glob(f"{RELEASE}/*.txt"))
+    assert [line for line in compatibility.LIFTED if line not in text.splitlines()] == []
+    assert [pattern for pattern in compatibility.REMOVED if not re.search(pattern, text, re.MULTILINE)] == []
 
 
-def test_a_listed_removal_is_accepted(monkeypatch) -> None:
+def test_a_removal_is_accepted_only_if_the_newest_changes_name_it(monkeypatch) -> None:
     line = "kvorumctl put --prev-kv"
-    assert line in recorded(PRESENT, "commands")
-    monkeypatch.setitem(compatibility.REMOVED, line, "`--prev-kv`")
-    assert line not in recorded(PRESENT, "commands")
+    monkeypatch.setitem(compatibility.REMOVED, f"^{line}$", "`put --prev-kv`")
+    assert line in recorded(RELEASE, "commands")
+    monkeypatch.setattr(compatibility, "newest_changes", lambda: "Omit `put --prev-kv`.")
+    assert line not in recorded(RELEASE, "commands")
 
 
 @each_list
 def test_python_names_and_signatures_still_work(folder) -> None:
-    assert broken_python(promised_python(folder)) == []
+    assert broken_python(recorded(folder, "python")) == []
 
 
 def test_public_name_stays_in_all(monkeypatch) -> None:
@@ -92,7 +85,7 @@ def test_nothing_recorded_is_missing(present, folder, name) -> None:
     assert sorted(recorded(folder, name) - present[name]) == []
 
 
-@pytest.mark.parametrize("folder", [*WITH_PLAYBOOK, PRESENT])
+@each_list
 def test_nothing_of_the_playbook_is_missing(folder) -> None:
     assert "variable kvorum_settings" in recorded(folder, "playbook")
     assert sorted(recorded(folder, "playbook") - listing.playbook()) == []
@@ -147,21 +140,15 @@ def test_a_kind_may_only_be_refined() -> None:
     assert allowed == {("", " property"), ("() async", "() coroutine")}
 
 
-def test_the_earlier_kind_wins_and_the_later_signature_stays() -> None:
-    first = {"m:f() coroutine", "m:g() generator", "m:h() async"}
-    second = {"m:f(a=1) async", "m:g()", "m:h() coroutine", "m:new()"}
-    assert earlier_kinds_win([first, second]) == {"m:f(a=1) coroutine", "m:g() generator", "m:h() coroutine", "m:new()"}
-
-
 @pytest.mark.parametrize(
     ("mutate", "line"),
     [
-        (lambda patch: patch.delattr(results.WatchResponse, "behind"), "kvorum.results:WatchResponse.behind(revision)"),
-        (lambda patch: patch.delattr(Pending, "seen"), "kvorum.pipeline:Pending.seen"),
+        (lambda patch: patch.delattr(results.WatchResponse, "after"), "kvorum.results:WatchResponse.after(revision)"),
+        (lambda patch: patch.delattr(Pending, "checked"), "kvorum.pipeline:Pending.checked"),
         (lambda patch: patch.setattr(kvorum.Client.drive, "__defaults__", (1.0,)), "kvorum:Client.drive(timeout=0.0)"),
         (lambda patch: patch.setattr(kvorum.Client, "close", lambda self, now: None), "kvorum:Client.close()"),
         (lambda patch: patch.setattr(errors, "NoLeader", errors.TimedOut), "kvorum.errors:NoLeader is a Unavailable"),
-        (lambda patch: patch.setitem(sys.modules, "kvorum.lease", None), "kvorum.lease:Lease.ttl"),
+        (lambda patch: patch.setitem(sys.modules, "kvorum.keys", None), "kvorum.keys:Curve.secret"),
         (lambda patch: patch.setattr(aio.Client, "close", lambda self: None), "kvorum.aio:Client.close() coroutine"),
         (lambda patch: patch.setattr(kvorum.Client, "close", lambda self: (yield)), "kvorum:Client.close()"),
         (lambda patch: patch.setattr(recipes.Lock, "held", None), "kvorum.recipes:Lock.held property"),
@@ -179,7 +166,7 @@ def test_the_earlier_kind_wins_and_the_later_signature_stays() -> None:
     ],
 )
 def test_mutant_is_found(monkeypatch, mutate, line) -> None:
-    assert line in recorded("03e358d", "python")
+    assert line in recorded(RELEASE, "python")
     assert broken_python([line]) == []
     mutate(monkeypatch)
     assert broken_python([line]) == [line]

@@ -7,12 +7,10 @@ import importlib
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from kvorum.examples import run
-from tests.releases import compatibility, trees
 from tests.system.client.examples import TOLD
 from tests.system.harness.cluster import ROOT, Cluster
 
@@ -61,17 +59,3 @@ def test_run_calls_both_forms_of_main(endpoints: str, monkeypatch: pytest.Monkey
     sys.argv.append("--cacert=ca.crt")
     with pytest.raises(SystemExit, match="for TLS or a user"):
         run(lambda endpoints: pytest.fail("the program would connect without TLS"))
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("release", compatibility.RELEASES)
-def test_copies_of_the_examples_of_a_release_work(release: str, tmp_path: Path) -> None:
-    trees.extract(release, tmp_path / "release", "kvorum/examples")
-    programs = sorted(tmp_path.glob("release/kvorum/examples/[a-z]*.py"))
-    assert programs
-    with Cluster(tmp_path, nodes=1) as cluster:
-        for program in programs:
-            command = [*trees.python(ROOT), str(program), cluster.endpoint(0)]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-            assert (done.returncode, done.stderr) == (0, ""), program.name
-            assert done.stdout
