@@ -12,12 +12,13 @@ docs/develop/python.md is the guide, and docs/reference/python.md says what is p
 
 The package has five layers. Imports go only down, and the server uses only the lowest two (tests/test_layout.py).
 
-    tools                 ctl/ (kvorumctl), console/, migration/, backup_agent/, examples/
-    clients and recipes   sync/ and aio/, above keyfiles/, undo/ and recipes/, which see a client through
-                          core/interfaces.py
-    client core           core/ (logic without I/O), txn, results, _connections/
-    shared libraries      backup/ (archives), overview/ (cluster health), _shared/ (small helpers)
-    protocol              etcd_pb2, errors, wire, json_codec, keys
+    programs              ctl/ (kvorumctl, with a folder for each feature), examples/, testing/
+    clients and recipes   sync/ and aio/, above undo/ and recipes/, which see a client through _client/interfaces.py;
+                          python-etcd3's modules events, exceptions and utils
+    client core           _client/ (what both clients share), _connections/ (sockets), core/ (logic without I/O), txn,
+                          results
+    shared libraries      _shared/ (what the server uses too), keys
+    protocol              etcd_pb2, errors, wire
 
 `import kvorum` loads only this file. ZeroMQ is loaded when `kvorum.client` is first used, because the server also uses
 kvorum.wire and kvorum.errors, in modules that must not load it.
@@ -80,13 +81,13 @@ _PYTHON_ETCD3 = {
 }
 """The names of python-etcd3 and where each is defined, for `import kvorum as etcd3`. They are not in `__all__`, where
 they would replace a program's own `Lock`."""
-_MODULES = ("aio", "errors", "aiolease", "lease", "pipeline", "verbs", "watcher", "watches")
-"""Submodules that are imported on first attribute access. All but the first two are deprecated."""
+_MODULES = ("aio", "errors")
+"""Submodules that are imported on first attribute access."""
 
 
 def __getattr__(name: str) -> object:
     if name in _MODULES:
-        return __import__(f"kvorum.{name}", fromlist=["*"])  # with import_module(), a warning would point at importlib
+        return importlib.import_module(f"kvorum.{name}")
     if name in _WHERE:
         return getattr(importlib.import_module(_WHERE[name]), name)
     if name in _PYTHON_ETCD3:

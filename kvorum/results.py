@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, TypeVar
 
-from kvorum import _deprecation
 from kvorum import etcd_pb2 as pb
 
 __all__ = [
@@ -212,11 +211,6 @@ class WatchResponse:
         if self._wire and self._wire[0].kv.mod_revision <= revision:
             return WatchResponse(self.header, [event for event in self._wire if event.kv.mod_revision > revision])
         return self
-
-    def behind(self, revision: int) -> WatchResponse:
-        """Deprecated: use after()."""
-        _deprecation.warn("WatchResponse.behind()", "WatchResponse.after()")
-        return self.after(revision)
 
     def __repr__(self) -> str:
         return f"WatchResponse(revision={self.revision}, events={self.events})"

@@ -24,10 +24,8 @@ PACKAGES = ("kvorum", "cluster", "storage", "native")
 CLIENT_LAYERS = {
     "protocol": "__version__ etcd_pb2 errors wire",
     "shared libraries": "_shared keys",
-    "client core": "_deprecation results txn core _connections _client",
-    "clients and recipes": (
-        "recipes undo sync aio events exceptions utils aiolease lease pipeline verbs watcher watches __init__"
-    ),
+    "client core": "results txn core _connections _client",
+    "clients and recipes": "recipes undo sync aio events exceptions utils __init__",
     "programs": "testing examples ctl",
 }
 """The folders and top-level modules of kvorum, lowest first, also within a layer (kvorum/__init__.py)."""

@@ -49,11 +49,6 @@ def async_generator_function[F: Callable[..., Any]](function: F) -> F:
     return cast(F, _FlaggedFunction(function, inspect.CO_ASYNC_GENERATOR))
 
 
-def coroutine_function[F: Callable[..., Any]](function: F) -> F:
-    """Mark a function that returns a coroutine, for inspect.iscoroutinefunction()."""
-    return cast(F, _FlaggedFunction(function, inspect.CO_COROUTINE))
-
-
 class _Guard[G]:
     """The base of the generator proxies, which remember the exception that has finished their generator."""
 

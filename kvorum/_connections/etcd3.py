@@ -6,10 +6,10 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from kvorum import _deprecation
 from kvorum._connections.transport import NO_GREEN_GRPC, has_green_threads
 from kvorum.core.client_urls import Chosen, ClientUrl, GrpcOptions, Tls, with_argument_names
 from kvorum.core.endpoints import DEFAULT_PORT, ETCD_PORT, parse
+from kvorum.core.ignored_arguments import warn_ignored
 from kvorum.core.protocols import DEFAULT_ENDPOINT, ProtocolRule, is_native
 from kvorum.errors import KvorumError, Unreachable
 
@@ -26,7 +26,7 @@ def rule_of(
     `has_curve` says whether the client has keys for CURVE, ZeroMQ's encryption. Raises ValueError if a path is empty.
     """
     if grpc_options:
-        _deprecation.ignored("grpc_options", "because kvorum's client does not use grpcio")
+        warn_ignored("grpc_options", "because kvorum's client does not use grpcio")
     tls = Tls(_path("ca_cert", ca_cert), _path("cert_cert", cert_cert), _path("cert_key", cert_key))
     has_tls = tls != Tls()
     return ProtocolRule(GrpcOptions(tls, is_library=True), has_tls=has_tls, requires_tls=has_tls, has_curve=has_curve)

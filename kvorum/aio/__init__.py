@@ -8,13 +8,8 @@
 The class is in the module _client, because `client` is the function above.
 """
 
-from kvorum import _deprecation
 from kvorum.aio._client import Client, client
 from kvorum.aio.lease import Lease
 from kvorum.aio.watch import Events, Responses
 
 __all__ = ["Client", "Events", "Lease", "Responses", "client"]
-
-__getattr__ = _deprecation.moved_names(
-    __name__, {"DIAL_SECONDS": "kvorum.core.channel", "TIMEOUT_SECONDS": "kvorum.core.call"}
-)

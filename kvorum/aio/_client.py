@@ -17,9 +17,9 @@ from contextlib import aclosing, asynccontextmanager
 from random import Random
 from typing import IO, TYPE_CHECKING, Any, Concatenate, Self, TypeVar, Unpack, cast
 
-from kvorum import _deprecation, errors, results
+from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
-from kvorum._client.iterators import async_generator_function, coroutine_function, guarded_async
+from kvorum._client.iterators import guarded_async
 from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
 from kvorum._connections.fallback import FallbackTransport
 from kvorum.aio.browse import BrowseMethods
@@ -100,7 +100,6 @@ class Client(BrowseMethods):
     The constructor's arguments are those of kvorum.Client.
     """
 
-    @_deprecation.renamed_argument("shuffle", "spread")
     def __init__(
         self,
         endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
@@ -149,12 +148,6 @@ class Client(BrowseMethods):
         """Send a request of kvorum.core.api and wait for its response."""
         return api.read(request, await self._answer(request, request.idempotent))
 
-    @coroutine_function
-    def ask(self, ask: Request[T]) -> Coroutine[Any, Any, T]:
-        """Deprecated: use call()."""
-        _deprecation.warn("Client.ask()", "Client.call()")  # here, because a task would not know the caller's line
-        return self.call(ask)
-
     async def _answer(self, request: Request[T], idempotent: bool, stream: Stream | None = None) -> bytes:
         """Submit a request and wait for its encoded response or, with `stream`, for the stream's next part."""
         if self._closed:
@@ -181,8 +174,6 @@ class Client(BrowseMethods):
             raise with_hint(call.error, self._port_hint)
         return call.reply
 
-    @async_generator_function
-    @_deprecation.renamed_argument("ask", "request")
     @guarded_async
     async def read_stream(self, request: Request[T]) -> AsyncGenerator[T]:
         """Send a streaming request and yield each part of the response."""

@@ -15,9 +15,10 @@ from typing import Literal, NamedTuple, Protocol, TypeVar, Unpack, cast, overloa
 
 from google.protobuf.message import DecodeError
 
-from kvorum import _deprecation, results, txn
 from kvorum import etcd_pb2 as pb
+from kvorum import results, txn
 from kvorum.core.describe import describe
+from kvorum.core.ignored_arguments import warn_ignored
 from kvorum.errors import Ambiguous, Code
 from kvorum.results import Alarm, KVMetadata, Member, Status, TxnResult
 from kvorum.txn import AnyLease, Key, RangeOptions
@@ -260,7 +261,7 @@ def delete(
 ) -> Request[bool | pb.DeleteRangeResponse]:
     """Delete one key. Returns whether it existed, or the DeleteRangeResponse if `return_response` is set."""
     if prev_kv and not return_response:
-        _deprecation.ignored("prev_kv", "without return_response")
+        warn_ignored("prev_kv", "without return_response")
     read: Callable[[bytes], bool | pb.DeleteRangeResponse]
     read = pb.DeleteRangeResponse.FromString if return_response else _deleted
     return Request(_DELETE, txn.delete_request(key, None, prev_kv).SerializeToString(), read, False, timeout)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from kvorum import _deprecation
 from kvorum.core.range_stream import Stream
 from kvorum.errors import KvorumError
 from kvorum.wire import Kind
@@ -59,12 +58,6 @@ class Call:
         "token",
         "waiter",
     )
-
-    again = _deprecation.renamed_attribute("Call", "again", "idempotent")
-    begun = _deprecation.renamed_attribute("Call", "begun", "submitted_at")
-    notify = _deprecation.renamed_attribute("Call", "notify", "callback")
-    parked = _deprecation.renamed_attribute("Call", "parked", "waiter")
-    tries = _deprecation.renamed_attribute("Call", "tries", "attempts")
 
     def __init__(
         self,

@@ -5,7 +5,7 @@ Private (docs/reference/python.md).
 
 from __future__ import annotations
 
-from kvorum import _deprecation
+from kvorum.core.ignored_arguments import warn_ignored
 from kvorum.core.watch import WatchOptions
 from kvorum.txn import Key, prefix_range, to_bytes
 
@@ -17,6 +17,6 @@ def set_prefix(options: WatchOptions, prefix: Key) -> bytes:
     key, end = prefix_range(prefix)
     given = options.get("range_end")
     if given and to_bytes(given) != end:
-        _deprecation.ignored("range_end", "in a watch on a prefix")
+        warn_ignored("range_end", "in a watch on a prefix")
     options["range_end"] = end
     return key

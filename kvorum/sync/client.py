@@ -12,9 +12,9 @@ from random import Random
 from time import monotonic
 from typing import IO, TYPE_CHECKING, Concatenate, Protocol, Self, TypeVar, Unpack, cast
 
-from kvorum import _deprecation, errors, results
+from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
-from kvorum._client.iterators import generator_function, guarded
+from kvorum._client.iterators import guarded
 from kvorum._client.renewer import CALL_SECONDS
 from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
 from kvorum.core import api, auth
@@ -107,7 +107,6 @@ class Client(WatchMethods, BrowseMethods):
       discover: also use the other members of the cluster. False: use the listed endpoints only, as over gRPC.
       spread: choose endpoints, and the addresses of a name, at random, so that clients spread over the cluster.
         False: keep their order.
-      shuffle: the deprecated name of `spread`.
       dial_timeout: seconds to wait for each step of connecting, such as a handshake, before the next endpoint is
         tried. A reconnect begins with less.
       user, password: for a cluster with authentication. The client logs in before its first call, and again when its
@@ -129,7 +128,6 @@ class Client(WatchMethods, BrowseMethods):
       OSError: a CURVE key file cannot be read.
     """
 
-    @_deprecation.renamed_argument("shuffle", "spread")
     def __init__(
         self,
         endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
@@ -192,11 +190,6 @@ class Client(WatchMethods, BrowseMethods):
         if call.error is not None:
             raise with_hint(call.error, self._port_hint)
         return api.read(request, call.reply)
-
-    def ask(self, ask: Request[T]) -> T:
-        """Deprecated: use call()."""
-        _deprecation.warn("Client.ask()", "Client.call()")
-        return self.call(ask)
 
     get = _method(api.get)
     get_response = _method(api.get_response)
@@ -347,8 +340,6 @@ class Client(WatchMethods, BrowseMethods):
         """
         return self._keeper.grant(ttl, lease_id, on_lost, timeout)
 
-    @generator_function
-    @_deprecation.renamed_argument("ask", "request")
     @guarded
     def read_stream(self, request: Request[T]) -> Iterator[T]:
         """Send a streaming request and yield each part of the response."""
@@ -456,7 +447,6 @@ class Client(WatchMethods, BrowseMethods):
         *,
         timeout: float | None = None,
         idempotent: bool = False,
-        again: bool = _deprecation.NOT_GIVEN,
     ) -> Call:
         """Queue a request and return at once. When the call is finished, the thread that does the I/O runs
         `callback(call)`.
@@ -468,13 +458,9 @@ class Client(WatchMethods, BrowseMethods):
         Args:
           request: the encoded request message of `method` (kvorum.wire.METHODS).
           idempotent: the request may be sent twice.
-          again: deprecated name of `idempotent`.
         Raises:
           Unavailable: SUBMITTED_MAX calls are in flight. Call drive() first.
         """
-        if again is not _deprecation.NOT_GIVEN:
-            _deprecation.warn("submit(again=)", "submit(idempotent=)")
-            idempotent = idempotent or again
         if self._engine.load >= SUBMITTED_MAX:
             raise errors.Unavailable("kvorum: this client has too many calls in flight", errors.Code.RESOURCE_EXHAUSTED)
         call = Call(method, request, monotonic() + (timeout or self.timeout), callback, idempotent=idempotent)

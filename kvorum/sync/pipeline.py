@@ -16,7 +16,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Concatenate, TypeVar, cast
 
-from kvorum import _deprecation
 from kvorum import etcd_pb2 as pb
 from kvorum._client.interfaces import SyncClient
 from kvorum.core import api
@@ -43,8 +42,6 @@ class Pending[T]:
     """The future result of a pipelined call."""
 
     __slots__ = ("_call", "_client", "_request", "checked")
-
-    seen = _deprecation.renamed_attribute("Pending", "seen", "checked")
 
     def __init__(self, client: SyncClient, request: Request[T], call: Call) -> None:
         self._client = client
@@ -93,11 +90,6 @@ class Pipeline:
         self._pending.append(pending)
         self._window.append(pending)
         return pending
-
-    def ask(self, ask: Request[T]) -> Pending[T]:
-        """Deprecated: use call()."""
-        _deprecation.warn("Pipeline.ask()", "Pipeline.call()")
-        return self.call(ask)
 
     get = _method(api.get)
     get_response = _method(api.get_response)

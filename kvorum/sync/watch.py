@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Unpack
 
-from kvorum import _deprecation
 from kvorum._client.wakeup import Mailbox
+from kvorum.core.ignored_arguments import warn_ignored
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.watch import CLOSED, Delivery, State, Watch, WatchOptions
 from kvorum.errors import Code, KvorumError, Refused, WatchTimedOut
@@ -86,7 +86,7 @@ class WatchMethods:
     def watch_once(self, key: Key, timeout: float | None = None, **options: Unpack[WatchOptions]) -> Event:
         """Start a watch, wait for its first event, and end it. Raises the errors of watch_once_response()."""
         if options.pop("progress_notify", False):
-            _deprecation.ignored("progress_notify", "in a wait for one event")
+            warn_ignored("progress_notify", "in a wait for one event")
         responses = self._start_watch(key, options, self.timeout)
         try:
             began = time.monotonic()
@@ -214,11 +214,6 @@ class Responses(Iterator[WatchResponse]):
         """Internal: queue a delivery for the reader. The watch thread calls this."""
         if delivery.what is not None:
             self._queue.put(delivery)
-
-    def take(self, given: Delivery) -> None:
-        """Deprecated: use receive()."""
-        _deprecation.warn("Responses.take()", "Responses.receive()")
-        self.receive(given)
 
     def cancel(self) -> None:
         """End the watch. Unread responses are dropped."""

@@ -77,7 +77,7 @@ def _signature_as_written(
     parameters = [
         one if one.annotation is one.empty else one.replace(annotation=_Source(one.annotation))
         for one in signature.parameters.values()
-        if one.name not in ("self", "cls", "again")  # `again` is a deprecated argument of submit()
+        if one.name not in ("self", "cls")
     ]
     returns = "" if kind == "class" or signature.return_annotation is signature.empty else signature.return_annotation
     return str(inspect.Signature(parameters)), returns
@@ -91,8 +91,8 @@ class _Source(str):
 
 
 def _skip(app: Sphinx, kind: str, name: str, thing: Any, skipped: bool, options: Any) -> bool | None:
-    """docs/reference/python.md lists the deprecated names."""
-    return True if str(getattr(thing, "__doc__", "")).startswith(("Deprecated", "Internal")) else None
+    """Omit the methods that only the client itself calls."""
+    return True if str(getattr(thing, "__doc__", "")).startswith("Internal") else None
 
 
 def _mark_coroutines(app: Sphinx, doctree: Any) -> None:

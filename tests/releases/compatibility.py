@@ -19,11 +19,39 @@ RELEASE = "99a9b62"
 FOLDERS = (RELEASE, PRESENT)
 LISTS = ("python", "commands", "protocol", "routes", "metrics", "playbook")
 
-LIFTED = {}
+LIFTED: dict[str, str] = {}
 """Limits and requirements that were lifted since RELEASE, which breaks no program: the recorded line, and the one that
 replaces it."""
 
-REMOVED: dict[str, str] = {}
+MOVED = {
+    "kvorum.lease:Lease": "kvorum.sync.lease:Lease",
+    "kvorum.pipeline:": "kvorum.sync.pipeline:",
+    "kvorum.verbs:Options": "kvorum.core.api:Options",
+    "kvorum.watcher:Events": "kvorum.sync.watch:Responses",
+    "kvorum.watches:WatchOptions": "kvorum.core.watch:WatchOptions",
+    "kvorum.watches:Watches.": "kvorum:Client.",
+}
+"""The lists have the members of a class under only one of its names. If REMOVED takes that name away, the members must
+still hold under another: how the recorded lines begin, and how they begin now."""
+
+REMOVED = {
+    r"^kvorum\.aiolease:.*": "`kvorum.aiolease`",
+    r"^kvorum\.lease:.*": "`kvorum.lease`",
+    r"^kvorum\.pipeline:.*": "`kvorum.pipeline`",
+    r"^kvorum\.recipes\.aioview:.*": "`kvorum.recipes.aioview`",
+    r"^kvorum\.verbs:.*": "`kvorum.verbs`",
+    r"^kvorum\.watcher:.*": "`kvorum.watcher`",
+    r"^kvorum\.watches:.*": "`kvorum.watches`",
+    r".*:Client\.ask\(.*": "`Client.ask()`",
+    r".*:Pipeline\.ask\(.*": "`Pipeline.ask()`",
+    r".*:Client\.read_stream\(ask\).*": "`Client.read_stream(ask=)`",
+    r", shuffle=True(?=\))": "`Client(shuffle=)`",
+    r"(?<=idempotent=False), again=False": "`Client.submit(again=)`",
+    r".*:WatchResponse\.behind\(.*": "`WatchResponse.behind()`",
+    r".*:Pending\.seen .*": "`Pending.seen`",
+    r".*:(Events|Responses)\.take\(.*": "`Responses.take()`",
+    r".*:Call\.(again|begun|notify|parked|tries) .*": "`Call.again`, `begun`, `notify`, `parked`, `tries`",
+}
 """The deliberate breaks since RELEASE. A key is a regular expression for what the recorded lines lose: whole lines, or
 one parameter. Its value is the words with which the changelog's first section names the break."""
 
@@ -41,6 +69,8 @@ def path(folder: str, name: str) -> Path:
 def recorded(folder: str, name: str) -> set[str]:
     """The lines of a list that must still hold."""
     text = path(folder, name).read_text()
+    for before, now in MOVED.items():
+        text = text.replace(before, now)
     upgrade_steps = newest_changes()
     for pattern, words in REMOVED.items():
         if words in upgrade_steps:

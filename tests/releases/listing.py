@@ -22,7 +22,6 @@ import inspect
 import pkgutil
 import re
 import typing
-import warnings
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -49,8 +48,7 @@ _SPECIAL = re.compile(r"__(a?enter|a?exit|a?iter|a?next|len|getitem|contains|boo
 def modules() -> list[ModuleType]:
     """All modules of the package kvorum."""
     names = ["kvorum", *(found.name for found in pkgutil.walk_packages(kvorum.__path__, "kvorum."))]
-    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        return [importlib.import_module(name) for name in names]
+    return [importlib.import_module(name) for name in names]
 
 
 def public_names() -> list[str]:
@@ -65,12 +63,11 @@ def python(names: Iterable[str], *, repeat: bool = False) -> set[str]:
     everywhere, and every base class by each of its names.
     """
     things = {}
-    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        for name in sorted(names, key=lambda name: (name.count("."), name)):
-            try:
-                things[name] = pkgutil.resolve_name(name)
-            except ImportError, AttributeError:
-                continue  # the caller finds that its lines are missing
+    for name in sorted(names, key=lambda name: (name.count("."), name)):
+        try:
+            things[name] = pkgutil.resolve_name(name)
+        except ImportError, AttributeError:
+            continue  # the caller finds that its lines are missing
     classes = defaultdict(set)
     for name, thing in things.items():
         if inspect.isclass(thing):
@@ -94,11 +91,7 @@ def _facts(name: str, thing: object) -> Iterator[str]:
     ):
         yield f"{name}{_kind(thing)}"
     else:
-        line = f"{name}{_signature(thing)}{_kind(thing)}"
-        yield line
-        function = thing.__init__ if inspect.isclass(thing) else thing if inspect.isroutine(thing) else thing.__call__
-        for old, new in getattr(function, "renamed_arguments", {}).items():
-            yield re.sub(rf"(?<=[( ]){new}(?=[=,)])", old, line)
+        yield f"{name}{_signature(thing)}{_kind(thing)}"
 
 
 def _kind(thing: object) -> str:

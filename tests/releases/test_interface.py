@@ -15,7 +15,6 @@ import kvorum
 from cluster.config.node import resolve
 from cluster.config.sources import gather
 from kvorum import aio, errors, recipes, results
-from kvorum.sync.pipeline import Pending
 from tests.releases import compatibility, listing, probing
 from tests.releases.compatibility import (
     FOLDERS,
@@ -57,6 +56,7 @@ def test_only_the_newest_release_has_lists() -> None:
 def test_each_listed_change_concerns_the_newest_release() -> None:
     text = "".join(path.read_text() for path in compatibility.HERE.glob(f"{RELEASE}/*.txt"))
     assert [line for line in compatibility.LIFTED if line not in text.splitlines()] == []
+    assert [start for start in compatibility.MOVED if start not in text] == []
     assert [pattern for pattern in compatibility.REMOVED if not re.search(pattern, text, re.MULTILINE)] == []
 
 
@@ -144,7 +144,7 @@ def test_a_kind_may_only_be_refined() -> None:
     ("mutate", "line"),
     [
         (lambda patch: patch.delattr(results.WatchResponse, "after"), "kvorum.results:WatchResponse.after(revision)"),
-        (lambda patch: patch.delattr(Pending, "checked"), "kvorum.pipeline:Pending.checked"),
+        (lambda patch: patch.delattr(kvorum.Client, "transactions"), "kvorum:Client.transactions"),
         (lambda patch: patch.setattr(kvorum.Client.drive, "__defaults__", (1.0,)), "kvorum:Client.drive(timeout=0.0)"),
         (lambda patch: patch.setattr(kvorum.Client, "close", lambda self, now: None), "kvorum:Client.close()"),
         (lambda patch: patch.setattr(errors, "NoLeader", errors.TimedOut), "kvorum.errors:NoLeader is a Unavailable"),

@@ -1,4 +1,4 @@
-"""Every public name of the client has a docstring and a place in docs/reference/. Other modules are marked private."""
+"""Every public name of the client has a docstring and a place in docs/reference/."""
 
 from __future__ import annotations
 
@@ -20,46 +20,17 @@ from kvorum.undo import UndoOptions
 from tests.releases import listing
 
 DOCS = Path(__file__).parents[2] / "docs"
-GENERATED = "kvorum.etcd_pb2"
-"""Public, but protoc writes no `__all__`. The lists in protocol.txt have its messages."""
 
 
 def section(page: str, title: str) -> str:
     return (DOCS / page).read_text().partition(f"\n## {title}\n")[2].partition("\n## ")[0]
 
 
-def table(title: str) -> dict[str, list[str]]:
-    """The names in the second column, by the module in the first."""
-    rows = re.findall(r"^\| `([\w.]+)` \|([^|]*)\|", section("reference/python.md", title), re.M)
-    return {module: sorted(re.findall(r"`(\w+)`", names)) for module, names in rows}
-
-
-def is_deprecated(thing: object) -> bool:
-    return (thing.__doc__ or "").startswith("Deprecated")
-
-
 def public_names() -> Iterator[tuple[ModuleType, str, object]]:
     for module in listing.modules():
-        if not is_deprecated(module):
-            for name in vars(module).get("__all__", ()):
-                if name != "__version__" and not inspect.ismodule(thing := getattr(module, name)):
-                    yield module, name, thing
-
-
-def test_the_page_lists_the_deprecated_modules_with_their_names() -> None:
-    deprecated = [module for module in listing.modules() if is_deprecated(module)]
-    assert table("Deprecated modules") == {module.__name__: sorted(module.__all__) for module in deprecated}
-    assert [name for module in deprecated for name in module.__all__ if not hasattr(module, name)] == []
-
-
-def test_every_other_module_is_marked_private() -> None:
-    modules = [*listing.modules(), *map(importlib.import_module, ("cluster", "native", "storage"))]
-    private = {module.__name__: module.__doc__ for module in modules if vars(module).get("__all__") == []}
-    assert [name for name, text in private.items() if "Private" not in text] == []
-    assert set(re.findall(r"`([a-z][\w.]+)`", section("internals/clients.md", "Private"))) == set(private)
-    unmarked = {module.__name__ for module in modules if "__all__" not in vars(module)}
-    unmarked = {name for name in unmarked if not name.startswith("kvorum.examples.")}  # programs export nothing
-    assert {name for name in unmarked if "._" not in name and name.rpartition(".")[0] not in private} == {GENERATED}
+        for name in vars(module).get("__all__", ()):
+            if name != "__version__" and not inspect.ismodule(thing := getattr(module, name)):
+                yield module, name, thing
 
 
 def test_the_reference_shows_every_public_name() -> None:
