@@ -11,8 +11,6 @@ The cancellation is raised in the recipe once. During a read or a wait, it is ra
 raised in place of the next step. That next step must therefore not be a cleanup step: a recipe yields None before it
 starts to clean up. All later steps are shielded, so a second cancellation does not interrupt the cleanup. The exception
 is a Pause, which raises the cancellation again, so that a cancelled task repeats no write.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -27,9 +25,6 @@ from kvorum._client.steps import Blocking, CallDeadline, Deadline, Grant, NextPa
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed
 from kvorum.errors import Unreachable
-
-__all__: list[str] = []
-
 
 CANCEL_SECONDS = 1.0
 

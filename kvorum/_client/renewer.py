@@ -11,8 +11,6 @@ that the application has dropped leaves nothing behind. They run none of the app
 callback, a blocked event loop nor a large message delays a renewal, or the news of a loss (docs/internals/protocol.md,
 C3 to C8). No method but join() waits or takes a mutex, so they are safe in signal handlers and after asynchronous
 exceptions.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -38,8 +36,6 @@ from kvorum.core.call import Call
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.lease import Cleanup, HeldLease, KeepAlives, Renewal
 from kvorum.results import WatchResponse
-
-__all__: list[str] = []
 
 CALL_SECONDS = 3.0
 """The timeout of the calls other than renewals."""

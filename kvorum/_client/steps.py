@@ -17,8 +17,6 @@ run() runs the steps with the synchronous client, and kvorum._client.aio_steps.r
 a KeyboardInterrupt or a cancellation is raised at the `yield` where the recipe waits. The recipe then rolls back: the
 steps that it yields in its `finally` still run. An asynchronous exception can also come between two steps, where the
 recipe does not see it. So a recipe that holds a key passes a function `undo` to run(), which must not wait.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -37,8 +35,6 @@ from kvorum.core.call import with_grace
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.watch import WatchOptions
 from kvorum.errors import Code, KvorumError, WatchTimedOut
-
-__all__: list[str] = []
 
 T = TypeVar("T")
 logger = logging.getLogger("kvorum.recipes")

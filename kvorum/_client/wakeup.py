@@ -2,8 +2,6 @@
 
 A signal handler may call the waking methods, because they never block. Everything here also works with the green
 threads of eventlet and gevent.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -17,8 +15,6 @@ from time import monotonic
 
 from kvorum._connections import waiting as _waiting
 from kvorum._connections.waiting import Wakeup
-
-__all__: list[str] = []
 
 _WAIT_SECONDS_MAX = 86_400.0  # poll() takes at most 2**31 ms
 

@@ -2,8 +2,6 @@
 
 Unlike those of concurrent.futures, they end when idle and do not delay the program's exit, and submit() takes no mutex,
 so a signal handler may call it.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -13,8 +11,6 @@ from collections import deque
 from collections.abc import Callable
 
 from kvorum._client.callbacks import report
-
-__all__: list[str] = []
 
 
 class Workers:

@@ -1,4 +1,4 @@
-"""history(), ls() and du() of the asyncio client. kvorum.core.browse has their logic. Private."""
+"""history(), ls() and du() of the asyncio client. kvorum.core.browse has their logic."""
 
 from __future__ import annotations
 
@@ -13,8 +13,6 @@ from kvorum.core.api import Request
 from kvorum.core.browse import DiskUsage, History, Plan, Usage
 from kvorum.errors import KvorumError
 from kvorum.txn import Key
-
-__all__: list[str] = []
 
 T = TypeVar("T")
 

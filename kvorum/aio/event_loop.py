@@ -2,8 +2,6 @@
 
 A *channel* is the client's state machine for calls or for watches (kvorum.core), and its *transport* has the sockets.
 A *pump* is one round of I/O between the two, which never waits.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -14,8 +12,6 @@ from collections.abc import Callable
 
 from kvorum._connections.transport import FORKED, AnyChannel, AnyConnection, Transport
 from kvorum.keys import Keyring
-
-__all__: list[str] = []
 
 
 class ChannelDriver[C: AnyConnection]:

@@ -1,7 +1,4 @@
-"""The asyncio client's view under a key prefix.
-
-Private (docs/reference/python.md).
-"""
+"""The asyncio client's view under a key prefix."""
 
 from __future__ import annotations
 
@@ -14,8 +11,6 @@ from kvorum.core.watch import WatchOptions
 from kvorum.results import WatchResponse
 from kvorum.sync.namespace import BaseView
 from kvorum.txn import Key
-
-__all__: list[str] = []
 
 
 class View(BaseView):

@@ -1,15 +1,10 @@
-"""The arguments of a watch on a prefix, for both clients.
-
-Private (docs/reference/python.md).
-"""
+"""The arguments of a watch on a prefix, for both clients."""
 
 from __future__ import annotations
 
 from kvorum.core.ignored_arguments import warn_ignored
 from kvorum.core.watch import WatchOptions
 from kvorum.txn import Key, prefix_range, to_bytes
-
-__all__: list[str] = []
 
 
 def set_prefix(options: WatchOptions, prefix: Key) -> bytes:

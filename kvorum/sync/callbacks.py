@@ -1,8 +1,6 @@
 """The thread that runs the callbacks of a synchronous client's watches, one after the other.
 
 A callback that blocks delays only the other callbacks. Their watches pause meanwhile, like that of any slow reader.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -11,8 +9,6 @@ from collections.abc import Callable
 
 from kvorum._client.callbacks import report
 from kvorum._client.wakeup import Mailbox, Worker
-
-__all__: list[str] = []
 
 CLOSE_SECONDS = 1.0
 """How long close() waits for a running callback."""

@@ -25,8 +25,6 @@ A signal handler, a finalizer or an exception such as KeyboardInterrupt can inte
 
 Nothing is opened before the first call, so an unused engine works in a forked child, and after the monkey patch of
 gevent or eventlet. That patch replaces `threading.get_ident`, which is therefore looked up at each use.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -48,8 +46,6 @@ from kvorum.core.login import NEVER
 from kvorum.core.range_stream import Stream
 from kvorum.keys import Keyring
 from kvorum.sync import idle_engines
-
-__all__: list[str] = []
 
 LOOK_SECONDS = 0.2
 """How often a waiting thread tries for the I/O lock. The thread woken to take it may be in a signal handler."""

@@ -4,8 +4,6 @@ A client asks for the members now and then (kvorum.core.discovery), but its *eng
 within calls. So one thread of the process *pumps* each engine that has no call in flight: it does a round of its I/O.
 The thread runs none of the application's code, and ends when no engine is left. add() and discard() take no mutex, so
 they are safe in signal handlers.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -22,8 +20,6 @@ from time import monotonic
 from kvorum._client.callbacks import report
 from kvorum._client.wakeup import Bell
 from kvorum._connections.transport import has_green_threads
-
-__all__: list[str] = []
 
 ROUND_SECONDS = 1.0
 _JOIN_STEP_SECONDS = 0.002

@@ -1,7 +1,4 @@
-"""The synchronous client's view under a key prefix.
-
-Private (docs/reference/python.md).
-"""
+"""The synchronous client's view under a key prefix."""
 
 from __future__ import annotations
 
@@ -17,8 +14,6 @@ from kvorum.results import WatchResponse
 from kvorum.sync.lease import LeaseKeeper
 from kvorum.sync.watch import Callback, Responses
 from kvorum.txn import Key, to_bytes
-
-__all__: list[str] = []
 
 C = TypeVar("C")
 

@@ -1,7 +1,4 @@
-"""Downloads a snapshot with the synchronous client (kvorum.core.read_ahead).
-
-Private (docs/reference/python.md).
-"""
+"""Downloads a snapshot with the synchronous client (kvorum.core.read_ahead)."""
 
 from __future__ import annotations
 
@@ -16,8 +13,6 @@ from kvorum.core.login import NEVER
 from kvorum.core.read_ahead import ReadAhead
 from kvorum.core.snapshot import SnapshotReader
 from kvorum.sync.engine import Engine
-
-__all__: list[str] = []
 
 
 def download(

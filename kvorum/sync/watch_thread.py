@@ -7,8 +7,6 @@ application: callbacks have a thread of their own (kvorum.sync.callbacks).
 
 The *watch channel* is the state machine of the watches, without I/O. It hands out *deliveries*: a watch's creation, a
 response, or the error that ends it. Hello is the call that tells a client the members and their addresses.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -34,8 +32,6 @@ from kvorum.core.watch_doubts import is_verdict
 from kvorum.errors import KvorumError
 from kvorum.keys import Curve, Keyring
 from kvorum.sync.callbacks import CallbackThread
-
-__all__: list[str] = []
 
 Hello = Callable[[float, bytes | None], tuple[pb.HelloResponse, str, bytes]]
 Receiver = Callable[[Delivery], None]

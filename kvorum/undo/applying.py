@@ -13,8 +13,6 @@ A crash is harmless at any point. A transaction is recorded as pending before it
 next run finds out from the cluster whether it took effect (settle). If it is still on its way, it and its repetition
 have the same comparisons, so only one of them takes effect. The exception is a transaction that only creates keys:
 once somebody has deleted them all, its comparisons hold again, and only the history shows that it took effect.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -34,8 +32,6 @@ from kvorum.undo.planning import warn
 from kvorum.undo.reading import LOOKUP_KEYS, Merge, Stream, look_up, newest
 from kvorum.undo.results import Conflict, UndoError, name
 from kvorum.undo.selection import Selection
-
-__all__: list[str] = []
 
 HISTORY_SECONDS = 2.0
 """How long to wait for a watch to deliver a past event. A watch does not report that there is none."""

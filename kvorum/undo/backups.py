@@ -2,8 +2,6 @@
 
 A history is one sequence of revisions. Each restore of a cluster begins a new one, which can reuse revision numbers,
 so an archive can have several. The cluster's change feed reports the ID of its present history.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -25,7 +23,6 @@ if TYPE_CHECKING:
     from kvorum._shared.backup.archive import Archive
     from kvorum.undo.archived_versions import Versions
 
-__all__: list[str] = []
 
 Path = str | os.PathLike[str]
 _PAGE_BYTES = 1 << 20

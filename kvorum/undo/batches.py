@@ -2,8 +2,6 @@
 
 A *row* is one key of an undo's plan, with the write that it needs. A function that returns `Steps` is a generator,
 which yields requests and gets their responses (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -18,8 +16,6 @@ from kvorum.core import api, auth
 from kvorum.undo.plan_file import Row
 from kvorum.undo.results import name
 from kvorum.wire import Method
-
-__all__: list[str] = []
 
 EXAMINED_BYTES_MAX = 256 << 20
 """How many stored bytes one transaction may compare and replace (docs/internals/protocol.md#limits)."""

@@ -1,8 +1,6 @@
 """Collects the net change of each key over the revisions that an undo is to take back, the "chosen" revisions.
 
 The changes are kept in a temporary SQLite database.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -14,8 +12,6 @@ from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
 from kvorum.undo.results import Difference, UndoError
-
-__all__: list[str] = []
 
 # Merges a change into its key's row. `excluded` is the new change, and the plain columns are the effect so far.
 _ADD = """

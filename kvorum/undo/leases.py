@@ -2,8 +2,6 @@
 
 A `Row` says what an undo does with one key; `attached` is the lease that its write gives the key. A function that
 returns `Steps` is a generator that yields requests and is sent their responses (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -15,8 +13,6 @@ from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import Steps
 from kvorum.core import api, changes
 from kvorum.undo.plan_file import Row
-
-__all__: list[str] = []
 
 
 def granted_ttl(lease: int) -> Steps[int | None]:

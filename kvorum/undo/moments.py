@@ -2,8 +2,6 @@
 
 A function that returns `Steps` is a generator. It yields each request, and the client that runs it sends back the
 response or throws the error into it (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -18,8 +16,6 @@ from kvorum._shared import durations
 from kvorum.core import changes
 from kvorum.undo.reading import newest
 from kvorum.undo.results import UndoError
-
-__all__: list[str] = []
 
 SKEW_SECONDS = 3.0
 """The largest difference between the cluster's clock and this machine's that causes no warning."""

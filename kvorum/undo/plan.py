@@ -3,8 +3,6 @@
 An undo puts keys back to an earlier state, its *target*. Its *plan* lists the writes for that. The plan's file has a
 row for each key, and a *head* with the target and the progress. The *guarded* keys are those whose change by somebody
 else is a conflict. A method that returns Steps is a generator of requests for either client (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -30,8 +28,6 @@ from kvorum.undo.reading import check_revision, newest
 from kvorum.undo.results import Change, ChangedAgain, UndoError
 from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
-
-__all__: list[str] = []
 
 _REQUEST_BYTES_DEFAULT = 1572864
 

@@ -3,8 +3,6 @@
 The file has the values to write, and a row for every key that the plan lists or *guards*, that is, checks for changes
 by other clients. Applying it therefore needs neither the cluster's history nor a backup. Every method that writes is
 atomic, and durable unless it says otherwise.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -19,8 +17,6 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from kvorum.undo.results import UndoError
-
-__all__: list[str] = []
 
 APPLICATION_ID = 0x6B76_756E
 FORMAT = 1

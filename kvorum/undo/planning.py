@@ -3,8 +3,6 @@
 The *plan* is a file with one row for each key, which says what to do with it, and a *head* that describes the undo and
 is saved last. A function that returns `Steps` is a generator that yields requests and is sent their responses, so that
 either client can run it (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -24,8 +22,6 @@ from kvorum.undo.reading import Merge, Stream, differs, newest
 from kvorum.undo.results import Difference, UndoError, name
 from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
-
-__all__: list[str] = []
 
 ATTEMPTS = 5
 """How many times planning is tried if a compaction removes a revision that it is reading."""

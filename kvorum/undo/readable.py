@@ -3,8 +3,6 @@
 A client that logs in with a certificate or a token does not know its user, so it cannot ask for the roles. But the
 Usage request, which `kvorumctl du` sends, names the readable keys, also deleted ones until they are compacted. Each is
 widened to its shortest readable prefix.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -15,8 +13,6 @@ from kvorum._client.steps import Steps
 from kvorum.core import api
 from kvorum.undo.selection import Selection
 from kvorum.wire import Method
-
-__all__: list[str] = []
 
 _SEPARATOR = b"/"
 

@@ -2,8 +2,6 @@
 
 A function that returns `Steps` is a generator that yields requests and receives their responses, so that both the
 synchronous and the asyncio client can run it (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -17,8 +15,6 @@ from kvorum._client.steps import NextPart, Steps
 from kvorum.core import api
 from kvorum.undo.results import Difference
 from kvorum.undo.selection import Selection
-
-__all__: list[str] = []
 
 LOOKUP_KEYS = 128
 """How many keys one transaction looks up. It is the default of --max-txn-ops."""

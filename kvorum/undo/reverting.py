@@ -10,8 +10,6 @@ a write, so a client has set the value on purpose, and the key is a conflict.
 
 A plan has a *row* for each key. An *effect* is the net change that the chosen revisions have made to one key. A
 function that returns `Steps` is a generator, which yields requests and gets their responses (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -35,8 +33,6 @@ from kvorum.undo.reading import LOOKUP_KEYS, Merge, Stream, differs, look_up, ne
 from kvorum.undo.results import Difference, UndoError
 from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
-
-__all__: list[str] = []
 
 WATCH_SECONDS = 10.0
 """How long to wait for a watch's response before a read checks that the cluster is still reachable.

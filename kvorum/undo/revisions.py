@@ -1,7 +1,4 @@
-"""A set of revisions, and its text: 812,815-820.
-
-Private (docs/reference/python.md).
-"""
+"""A set of revisions, and its text: 812,815-820."""
 
 from __future__ import annotations
 
@@ -9,8 +6,6 @@ import re
 from bisect import bisect_left
 from collections.abc import Iterable
 from dataclasses import dataclass
-
-__all__: list[str] = []
 
 _SPAN = re.compile(r"([1-9][0-9]{0,18})(?:-([1-9][0-9]{0,18}))?")
 

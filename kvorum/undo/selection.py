@@ -1,7 +1,4 @@
-"""The keys that a diff or an undo covers.
-
-Private (docs/reference/python.md).
-"""
+"""The keys that a diff or an undo covers."""
 
 from __future__ import annotations
 
@@ -9,8 +6,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from kvorum import txn
-
-__all__: list[str] = []
 
 _EXACT = "key:"
 
