@@ -5,10 +5,10 @@ Each function raises ConfigError with the name of the setting.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 
 from cluster.config.settings import ConfigError
+from kvorum._shared import go_syntax
 from kvorum._shared.durations import nanoseconds
 
 Get = Callable[[str], str]
@@ -20,14 +20,8 @@ Warn = Callable[[str], object]
 def number(setting: str, get: Get) -> int:
     """Parse a setting as an integer. As in Go, it may have underscores and a base: 0x10, 0o20, 020, 0b10000."""
     text = get(setting).strip()
-    if _OCTAL.fullmatch(text):
-        base = 8
-    elif _PREFIXED.match(text):
-        base = 0  # int() reads the prefix
-    else:
-        base = 10
     try:
-        return int(text, base)
+        return go_syntax.integer(text, 0)
     except ValueError:
         raise ConfigError(f"--{setting} {text!r}: expected a whole number") from None
 
@@ -52,11 +46,9 @@ def between(setting: str, get: Get, least: int, most: int) -> int:
 
 def boolean(setting: str, get: Get) -> bool:
     text = get(setting)
-    if text in ("1", "t", "T", "true", "TRUE", "True"):
-        return True
-    if text in ("0", "f", "F", "false", "FALSE", "False"):
-        return False
-    raise ConfigError(f"--{setting} {text!r}: expected true or false")
+    if text not in go_syntax.BOOLEANS:
+        raise ConfigError(f"--{setting} {text!r}: expected true or false")
+    return go_syntax.BOOLEANS[text]
 
 
 def choice(setting: str, get: Get, choices: tuple[str, ...]) -> str:
@@ -91,6 +83,3 @@ def milliseconds(setting: str, get: Get, expected: str = "a duration like 5s, 30
 
 DURATION_NS_MAX = 1 << 63
 """The longest duration that Go can represent, about 292 years."""
-
-_OCTAL = re.compile(r"[-+]?0[0-7_]+")
-_PREFIXED = re.compile(r"[-+]?0[box]", re.IGNORECASE)

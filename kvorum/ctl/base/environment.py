@@ -10,11 +10,11 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from kvorum._shared import host_port
+from kvorum._shared.go_syntax import BOOLEANS
 from kvorum._shared.spelling import closest
 from kvorum.core.endpoints import ETCD_PORT
 from kvorum.ctl.base import unsupported_flags
 from kvorum.ctl.base.errors import Exit, Failure
-from kvorum.ctl.base.flag_syntax import BOOLEANS
 
 PREFIXES = ("KVORUMCTL_", "ETCDCTL_")
 """The prefixes of the variables that kvorumctl reads. The first has precedence."""

@@ -14,11 +14,9 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from kvorum._shared.go_syntax import BOOLEANS
 from kvorum.ctl.base.empty_arguments import not_empty
 
-BOOLEANS = dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True)
-BOOLEANS |= dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False)
-"""The spellings of a boolean flag's value, as in Go's strconv.ParseBool."""
 LAST_LIST = "last list of "
 """The prefix of the key in click's Context.meta under which a ListOption keeps the list of its last occurrence.
 

@@ -15,6 +15,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import go_syntax
 
 SPACE = "\t\n\v\f\r \x85\xa0\u1680\u2028\u2029\u202f\u205f\u3000" + "".join(map(chr, range(0x2000, 0x200B)))
 """White space as Go defines it. Python's also includes the separators \\x1c to \\x1f."""
@@ -75,23 +76,16 @@ def require_utf8(text: str) -> None:
         raise ValueError('it is not UTF-8; write such bytes as "\\xff"')
 
 
-_DIGITS = {
-    10: re.compile("[+-]?[0-9]+"),
-    16: re.compile("[+-]?[0-9a-fA-F]+"),
-    0: re.compile("[+-]?(0[xX](_?[0-9a-fA-F])+|0[bB](_?[01])+|0[oO](_?[0-7])+|(?P<octal>0(_?[0-7])*)|[1-9](_?[0-9])*)"),
-}
-
-
 def integer(word: str, base: int) -> int:
     """Parse a signed 64-bit number as strconv.ParseInt does. With `base` 0, the prefix decides: 0x10 is 16, 010 is 8.
 
     Raises:
       ValueError: with Go's error text, which etcdctl prints.
     """
-    match = _DIGITS[base].fullmatch(word)
-    if match is None:
-        raise ValueError(f'strconv.ParseInt: parsing "{word}": invalid syntax')
-    number = int(word, 8 if match.groupdict().get("octal") else base)
+    try:
+        number = go_syntax.integer(word, base)
+    except ValueError:
+        raise ValueError(f'strconv.ParseInt: parsing "{word}": invalid syntax') from None
     if not -(1 << 63) <= number < 1 << 63:
         raise ValueError(f'strconv.ParseInt: parsing "{word}": value out of range')
     return number
