@@ -14,7 +14,6 @@ continue, as a job of systemd does.
 from __future__ import annotations
 
 import contextlib
-import re
 import socket
 import subprocess
 import time
@@ -24,10 +23,10 @@ from urllib.parse import urlsplit
 
 from cluster.cli import interruption
 from cluster.cli.running_node import RunningNode, find_data_dir, runs
-from cluster.runtime import metrics_socket
 from cluster.runtime.metrics import metrics_socket_path
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import http_get, metrics_page
 from kvorum._shared.overview.quorum import Answer, Verdict, can_stop, is_unadmitted
 from kvorum._shared.overview.survey import Seen, Survey, Surveyor
 from kvorum.keys import is_loopback
@@ -46,8 +45,6 @@ SETTLE_SECONDS = 5.0
 QUEUE_SECONDS_MAX = 300.0
 """How long a caller that has passed a command keeps asking in total, while other callers hold the turn to stop."""
 _CURVE_GREETING = (b"\xff" + bytes(8) + b"\x7f\x03\x00CURVE").ljust(64, b"\0")
-_RECEIVED = re.compile(r'^etcd_network_peer_received_bytes_total\{From="([0-9a-f]+)"\} (\S+)$', re.M)
-_ACTIVE = re.compile(r'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1(?:\.0)?$', re.M)
 
 
 def main(config_file: str, command: Sequence[str]) -> int:
@@ -202,14 +199,15 @@ class _Member:
         Raises OSError without a complete metrics page: compared with missing counts, a silent peer would seem to send.
         """
         try:
-            response, body = metrics_socket.get(self._metrics_socket, "/metrics", METRICS_SECONDS)
-        except HTTPException as error:
+            response, body = http_get.get(self._metrics_socket, "/metrics", METRICS_SECONDS)
+            if response.status != 200:
+                raise ValueError(f"HTTP status {response.status}")
+            samples = metrics_page.samples(body)
+        except (HTTPException, ValueError) as error:
             raise OSError(f"its metrics cannot be read: {error}") from error
-        if response.status != 200:
-            raise OSError(f"its metrics cannot be read: HTTP status {response.status}")
-        page = body.decode()
-        active = _ACTIVE.findall(page)
-        return {int(id, 16): float(count) for id, count in _RECEIVED.findall(page) if id in active}
+        active = [one.labels["Remote"] for one in samples if one.name == "etcd_network_active_peers" and one.value == 1]
+        received = [one for one in samples if one.name == "etcd_network_peer_received_bytes_total"]
+        return {int(one.labels["From"], 16): one.value for one in received if one.labels["From"] in active}
 
     def _is_closed(self, other: Seen) -> bool:
         """Whether the settings keep this member from reaching the native port of `other`.

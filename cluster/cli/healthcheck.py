@@ -6,10 +6,10 @@ from __future__ import annotations
 import sys
 from http.client import HTTPException
 
-from cluster.runtime import metrics_socket
 from cluster.runtime.metrics import metrics_socket_path
 from cluster.runtime.running import run_dirs
 from cluster.serving.pages import CHECK_SECONDS_MAX
+from kvorum._shared import http_get
 
 
 def main() -> int:
@@ -19,7 +19,7 @@ def main() -> int:
         print(f"unhealthy: expected one running node of this user, found {len(directories)}", file=sys.stderr)
         return 1
     try:
-        response, body = metrics_socket.get(metrics_socket_path(directories[0]), "/health", 2 * CHECK_SECONDS_MAX)
+        response, body = http_get.get(metrics_socket_path(directories[0]), "/health", 2 * CHECK_SECONDS_MAX)
         print(body.decode().strip())
     except (OSError, HTTPException) as error:
         print(f"unhealthy: {error}", file=sys.stderr)

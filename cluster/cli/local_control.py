@@ -12,6 +12,7 @@ import select
 from collections.abc import Mapping
 
 from cluster.supervisor.process_manager import ProcessManager
+from kvorum._shared import http_get
 
 POLL_SECONDS = 0.02
 PROBE_SECONDS = 1.0
@@ -109,11 +110,8 @@ class Control:
 
 
 def _is_ready(port: int) -> bool:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PROBE_SECONDS)
     try:
-        connection.request("GET", "/readyz")
-        return connection.getresponse().status == http.client.OK
+        response, _ = http_get.get(("127.0.0.1", port), "/readyz", PROBE_SECONDS)
     except OSError, http.client.HTTPException:
         return False
-    finally:
-        connection.close()
+    return response.status == http.client.OK

@@ -24,7 +24,7 @@ def in_contact(monkeypatch, first, second):
     settings = {"member_id": 1, "listen_native": "", "heartbeat_ms": 100}
     monkeypatch.setattr(can_stop, "RunningNode", lambda data_dir: Mock(settings=settings, run_dir=""))
     monkeypatch.setattr(can_stop, "time", Mock(monotonic=Mock(side_effect=[0, 60])))
-    monkeypatch.setattr(can_stop.metrics_socket, "get", Mock(side_effect=[first, second]))
+    monkeypatch.setattr(can_stop.http_get, "get", Mock(side_effect=[first, second]))
     monkeypatch.setattr(can_stop._Member, "_is_closed", lambda self, other: True)
     return can_stop._Member("")._in_contact(Mock(members=[Mock(id=PEER, status=None)]))
 

@@ -208,3 +208,7 @@ def test_steps_with_an_upgrade_also_work_after_a_refused_rollback(can_scale: Can
 def test_the_hook_does_not_wait_for_pods_that_lack_their_secret(can_scale: CanScale, monkeypatch) -> None:
     monkeypatch.setattr(statefulset.time, "sleep", pytest.fail)
     assert can_scale(3, {}, applied="true", wait="600").exit_code == 0
+
+
+def test_a_page_of_another_program_is_no_report(can_scale: CanScale) -> None:
+    assert can_scale(1, {0: "<html>a page</html>", 1: None}).exit_code == 1

@@ -19,11 +19,12 @@ from google.protobuf.message import Message
 from cluster.gateway.has_leader import HasLeader
 from cluster.gateway.http.handlers import ResponseWriter
 from cluster.gateway.internal_calls import InternalCalls
-from cluster.runtime import crash_loops, metrics_socket
+from cluster.runtime import crash_loops
 from cluster.runtime.health_checks import HealthChecks
 from cluster.serving import pages
 from cluster.serving.pages import TEXT, Page, Steps
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import http_get
 from kvorum.wire import Method
 
 FETCHES_MAX = 256
@@ -192,7 +193,7 @@ class MetricsFetcher:
 
     def _page(self) -> Page:
         try:
-            response, body = metrics_socket.get(self._path, "/metrics", FETCH_SECONDS)
+            response, body = http_get.get(self._path, "/metrics", FETCH_SECONDS)
         except (OSError, http.client.HTTPException) as error:
             return 503, TEXT, f"the supervisor of this node is not responding: {error}\n".encode()
         return response.status, response.headers.get("Content-Type", TEXT), body

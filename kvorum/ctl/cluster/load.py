@@ -33,6 +33,7 @@ from kvorum.wire import Method
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+METRICS_SECONDS = 10.0
 DELETED_AT_ONCE = 1000
 """Keys per delete request. One request that deletes very many keys would delay all other requests."""
 RUN_BYTES = 12
@@ -277,20 +278,21 @@ def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, au
 
 
 def _etcds_metrics(url: ClientUrl) -> dict[str, float]:
-    import urllib.request
-
-    from prometheus_client.parser import text_string_to_metric_families
+    from http.client import OK, HTTPException
 
     from kvorum._connections import tls_contexts
+    from kvorum._shared import host_port, http_get, metrics_page
 
     try:
-        tls = urllib.request.HTTPSHandler(context=tls_contexts.from_files(*url.options.tls))
-        with urllib.request.build_opener(urllib.request.ProxyHandler({}), tls).open(
-            f"{url}/metrics", timeout=10
-        ) as page:
-            families = text_string_to_metric_families(page.read().decode())
-            return {sample.name: sample.value for family in families for sample in family.samples}
-    except (OSError, ValueError) as error:
+        if not url.startswith(("http://", "https://")):
+            raise ValueError("it needs an endpoint with http:// or https://")
+        host, port = host_port.split(url)
+        tls = tls_contexts.from_files(*url.options.tls) if url.startswith("https://") else None
+        response, page = http_get.get((host, int(port)), "/metrics", METRICS_SECONDS, tls)
+        if response.status != OK:
+            raise ValueError(f"HTTP status {response.status}")
+        return {sample.name: sample.value for sample in metrics_page.samples(page)}
+    except (OSError, HTTPException, ValueError) as error:
         raise Failure(Exit.ERROR, f"cannot read {url}/metrics: {error}") from None
 
 

@@ -11,6 +11,7 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from kvorum._shared import metrics_page
 from kvorum._shared.overview.quorum import Answer, Verdict
 
 _AFTER_ROLLBACK = (
@@ -48,28 +49,21 @@ class Report(NamedTuple):
     has_wrong_password: bool
 
 
-def parse(page: str) -> Report | None:
-    """Read a pod's /metrics page. None if the pod knows no members."""
-    members = [(labels["name"], labels["server_id"]) for labels in _labels(page, "kvorum_cluster_member")]
+def parse(page: bytes) -> Report | None:
+    """Read a pod's /metrics page. None if the pod knows no members. Raises ValueError if it is no such page."""
+    samples = metrics_page.samples(page)
+    members = [(one.labels["name"], one.labels["server_id"]) for one in samples if one.name == "kvorum_cluster_member"]
     if not members:
         return None
-    origins = _labels(page, "kvorum_initial_backup_info")
+    origins = [one.labels["restored"] for one in samples if one.name == "kvorum_initial_backup_info"]
+    values = {one.name: one.value for one in samples}
     return Report(
-        applied=_value(page, "etcd_server_proposals_applied_total"),
+        applied=values.get("etcd_server_proposals_applied_total", 0),
         members=members,
-        has_leader=_value(page, "etcd_server_has_leader") == 1,
-        restored=origins[0]["restored"] if origins else None,
-        has_wrong_password=_value(page, "kvorum_root_password_file_mismatch") == 1,
+        has_leader=values.get("etcd_server_has_leader") == 1,
+        restored=origins[0] if origins else None,
+        has_wrong_password=values.get("kvorum_root_password_file_mismatch") == 1,
     )
-
-
-def _value(page: str, name: str) -> float:
-    return max(map(float, re.findall(rf"^{name} (\S+)$", page, re.MULTILINE)), default=0)
-
-
-def _labels(page: str, name: str) -> list[dict[str, str]]:
-    series = re.findall(rf"^{name}\{{(.*)\}} ", page, re.MULTILINE)
-    return [dict(re.findall(r'(\w+)="([^"]*)"', labels)) for labels in series]
 
 
 def is_settled(release: Release, pods: int, reports: Sequence[Report]) -> bool:

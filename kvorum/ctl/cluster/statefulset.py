@@ -14,10 +14,10 @@ import re
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 
 import click
 
+from kvorum._shared import http_get
 from kvorum._shared.backup.targets import request_digest
 from kvorum.ctl.base.errors import Exit, Failure
 from kvorum.ctl.base.options import Command, Settings, with_settings
@@ -112,9 +112,7 @@ def _addresses(service: str) -> set[str]:
 
 def _ask(address: str, port: int, seconds: float) -> Report | None:
     try:
-        with closing(http.client.HTTPConnection(address, port, timeout=seconds)) as connection:
-            connection.request("GET", "/metrics")
-            page = connection.getresponse().read().decode(errors="replace")
-    except OSError, http.client.HTTPException:
+        _, page = http_get.get((address, port), "/metrics", seconds)
+        return release_check.parse(page)
+    except OSError, http.client.HTTPException, ValueError:  # a stale address can lead to another program
         return None
-    return release_check.parse(page)
