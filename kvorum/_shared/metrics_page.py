@@ -1,4 +1,4 @@
-"""Parses a page of metrics in Prometheus's text format. Pure."""
+"""Parses a page of metrics in Prometheus's text format."""
 
 from __future__ import annotations
 
