@@ -21,12 +21,12 @@ from collections.abc import Iterator, Sequence
 from http.client import HTTPException
 from urllib.parse import urlsplit
 
-from cluster.cli import interruption
 from cluster.cli.running_node import RunningNode, find_data_dir, runs
 from cluster.runtime.metrics import metrics_socket_path
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._shared import http_get, metrics_page
+from kvorum._shared.cli import interruption
 from kvorum._shared.overview.quorum import Answer, Verdict, can_stop, is_unadmitted
 from kvorum._shared.overview.survey import Seen, Survey, Surveyor
 from kvorum.keys import is_loopback

@@ -20,11 +20,12 @@ from collections.abc import Iterator
 from cluster.certificates import files, issuing, reading
 from cluster.certificates.issuing import Pair
 from cluster.certificates.reading import Certificate, CertificateError
-from cluster.cli import cert_secret, directory_locks, interruption
+from cluster.cli import cert_secret, directory_locks
 from cluster.config import secret_paths
 from cluster.runtime.exits import Exit
 from cluster.startup import service
 from kvorum._shared.bounded_read import read_at_most
+from kvorum._shared.cli import interruption
 from kvorum._shared.printable import printable
 
 FILE_BYTES_MAX = 16 << 20

@@ -6,10 +6,10 @@ import os
 import pwd
 import sys
 
-from cluster.cli import interruption
 from cluster.config import curve
 from cluster.runtime.exits import Exit
 from cluster.startup import service
+from kvorum._shared.cli import interruption
 from kvorum._shared.filesystem import atomic_write
 
 

@@ -30,7 +30,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from cluster import version
-from cluster.cli import interruption
 from cluster.cli.commands import (
     can_stop,
     cert,
@@ -51,6 +50,7 @@ from cluster.config.sources import gather
 from cluster.config.values import boolean
 from cluster.runtime import log, memory_limit
 from cluster.runtime.exits import Exit
+from kvorum._shared.cli import interruption
 
 
 def main(argv: Sequence[str] | None = None, gather: Gather = gather, *, as_etcd: bool = False) -> int:

@@ -13,10 +13,10 @@ from typing import Any
 import click
 
 from kvorum import __version__, errors
+from kvorum._shared.cli.interruption import signals_as_interrupts
 from kvorum._shared.spelling import closest
 from kvorum.ctl.base import passwords, streams
 from kvorum.ctl.base.errors import Exit, Failure
-from kvorum.ctl.base.interrupts import signals_as_interrupts
 from kvorum.ctl.base.options import Group, global_options
 
 API_VERSION = "3.7"

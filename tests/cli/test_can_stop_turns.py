@@ -6,7 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.cli import can_stop, interruption
+from cluster.cli import can_stop
+from kvorum._shared.cli import interruption
 from kvorum._shared.overview.quorum import Answer, Verdict
 
 

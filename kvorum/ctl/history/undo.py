@@ -16,9 +16,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum._client.interfaces import SyncClient
 from kvorum._client.steps import run
 from kvorum._shared.cli import progress, times
+from kvorum._shared.cli.interruption import begin_clean_up
 from kvorum.ctl.base import advice, plans
 from kvorum.ctl.base.errors import Exit, Failure, warn
-from kvorum.ctl.base.interrupts import begin_clean_up
 from kvorum.ctl.base.key_selection import SelectingCommand, key_argument, prefix_option, prefix_words, selection
 from kvorum.ctl.base.moments import Moment, RevisionOrTime, announce
 from kvorum.ctl.base.options import Settings, with_settings

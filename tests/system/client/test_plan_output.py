@@ -161,7 +161,7 @@ def test_a_plan_does_not_outlast_its_terminal(endpoint, client, state_home):
 def test_a_repeated_signal_ends_a_clean_up_that_hangs():
     program = """if True:
         import signal, time
-        from kvorum.ctl.base.interrupts import signals_as_interrupts
+        from kvorum._shared.cli.interruption import signals_as_interrupts
         with signals_as_interrupts():
             try:
                 signal.raise_signal(signal.SIGTERM)
