@@ -1,13 +1,7 @@
-"""Finds out whether a URL serves gRPC, or only JSON.
+"""Finds out whether a URL serves etcd's gRPC API now, so that `migrate` can say at once why it does not.
 
-    gRPC? ──responds──▶ gRPC
-      └──declined──▶ JSON? ──responds──▶ gRPC? ──declined CONFIRMATIONS times──▶ JSON
-
-A server *declines* gRPC if it responds with something else, or closes the connection before it has spoken HTTP/2, as
-etcd's HTTP-only ports do. A proxy closes connections during an outage too, which is why gRPC is tried again once JSON
-has shown that the server is up. A refused connection, silence, and a proxy's "unavailable" decide nothing.
-
-The probes read the empty key, which etcd refuses, and carry no password or token.
+The probe reads the empty key, which etcd refuses, and carries no password or token. No failure is final: etcd's
+HTTP-only ports close a connection that begins with HTTP/2, but so does a proxy during an outage.
 """
 
 from __future__ import annotations
@@ -24,15 +18,11 @@ from h2.exceptions import ProtocolError
 
 from kvorum import errors
 from kvorum._connections.resolver import Rotation, addresses_of, race
-from kvorum.ctl.migration.json_api import confirm_json
 from kvorum.ctl.migration.urls import Url
 from kvorum.errors import Code
 from kvorum.wire import METHODS, Method
 
-CONFIRMATIONS = 3
-"""How often a server must decline gRPC after JSON has worked. It is more than once, because a load balancer can
-alternate between a dead member and one that works."""
-
+_REMEDY = "use one of etcd's --listen-client-urls"
 _FRAME_HEADER_BYTES = 9
 _SETTINGS_FRAME = b"\x04"
 _EMPTY_MESSAGE = bytes(5)
@@ -40,67 +30,49 @@ _OUTAGE_STATUSES = (b"429", b"502", b"503", b"504")
 """The HTTP statuses that gRPC maps to UNAVAILABLE."""
 
 
-def serves_only_json(url: Url, seconds: float) -> bool:
-    """Whether the URL serves etcd's JSON API, but no gRPC. `seconds` limits each wait for the server.
-
-    It sets `url.dialed_host` to the IP address that responded. If the host name has several, they are tried in
-    rotation, so the next call after a failure tries another member.
-
-    Raises:
-      Unavailable, Ambiguous: the URL is of no use now.
-      Refused: it serves neither protocol.
-    """
-    url.dialed_host, is_json = race(url.rotation, _addresses(url), lambda one: _serves_only_json_at(url, one, seconds))
-    return is_json
-
-
-def _serves_only_json_at(url: Url, address: str, seconds: float) -> bool:
-    if _serves_grpc_at(url, address, seconds):
-        return False
-    confirm_json(url.at(address), seconds)
-    return not any(_serves_grpc_at(url, address, seconds) for _ in range(CONFIRMATIONS))
-
-
-def serves_grpc(url: Url, seconds: float) -> bool:
-    """Whether the URL serves gRPC; False if the server declines it.
-    Raises Unavailable or Ambiguous if the attempt decides nothing."""
-    return race(Rotation(), _addresses(url), lambda address: _serves_grpc_at(url, address, seconds))[1]
-
-
-def _addresses(url: Url) -> list[str]:
+def require_grpc(url: Url, seconds: float) -> None:
+    """Raise Unavailable or Ambiguous unless an address of the URL serves gRPC. `seconds` limits each wait."""
     try:
-        return addresses_of(url.host, url.port)
+        addresses = addresses_of(url.host, url.port)
     except (OSError, ValueError) as error:
         raise url.failure(error) from None
+    race(Rotation(), addresses, lambda address: _require_grpc_at(url, address, seconds))
 
 
-def _serves_grpc_at(url: Url, address: str, seconds: float) -> bool:
-    """Send a gRPC probe to one IP address of the URL. Returns True for a gRPC response, and False if the server
-    declines gRPC (see the module's docstring). Raises Unavailable or Ambiguous in all other cases."""
+def _require_grpc_at(url: Url, address: str, seconds: float) -> None:
     try:
-        with ExitStack() as stack:
-            line = stack.enter_context(socket.create_connection((address, url.port), seconds))
+        with socket.create_connection((address, url.port), seconds) as line:
             try:
-                if url.scheme == "https":
-                    context = url.context()
-                    context.set_alpn_protocols(["h2"])
-                    line = stack.enter_context(context.wrap_socket(line, server_hostname=url.host))
-                connection = _probe(url)
-                line.sendall(connection.data_to_send())
-                reader = stack.enter_context(line.makefile("rb"))
-                first_header = reader.read(_FRAME_HEADER_BYTES)
+                headers = _ask(url, line)
             except ssl.SSLCertVerificationError:
                 raise
-            except ConnectionError, ssl.SSLError:
-                return False
-            # An HTTP/2 server begins with a SETTINGS frame. Byte 3 is the frame's type, and byte 0 the highest byte of
-            # its length, which is 0 below 64 KiB.
-            if first_header[3:4] != _SETTINGS_FRAME or first_header[0]:
-                return False
-            connection.receive_data(first_header)
-            return _is_grpc(url, _response_headers(connection, line, reader))
+            except (ConnectionError, ssl.SSLError) as error:
+                raise errors.Unavailable(f"{url.failure(error).text}. If it serves no gRPC, {_REMEDY}") from None
     except (OSError, ProtocolError, ValueError) as error:  # ValueError: the host's name
         raise url.failure(error) from None
+    if not _is_grpc(url, headers):
+        raise errors.Unavailable(f"{url.address} serves no gRPC: {_REMEDY}")
+
+
+def _ask(url: Url, line: socket.socket) -> dict[bytes, bytes]:
+    """Send the probe, and return the headers of the response. They are empty if the server does not speak HTTP/2."""
+    with ExitStack() as stack:
+        if url.scheme == "https":
+            context = url.context()
+            context.set_alpn_protocols(["h2"])
+            line = stack.enter_context(context.wrap_socket(line, server_hostname=url.host))
+        connection = _probe(url)
+        line.sendall(connection.data_to_send())
+        reader = stack.enter_context(line.makefile("rb"))
+        first_header = reader.read(_FRAME_HEADER_BYTES)
+        if not first_header:
+            raise ConnectionError("the server has closed the connection")
+        # An HTTP/2 server begins with a SETTINGS frame. Byte 3 is the frame's type, and byte 0 the highest byte of its
+        # length, which is 0 below 64 KiB.
+        if first_header[3:4] != _SETTINGS_FRAME or first_header[0]:
+            return {}
+        connection.receive_data(first_header)
+        return _response_headers(connection, line, reader)
 
 
 def _probe(url: Url) -> H2Connection:

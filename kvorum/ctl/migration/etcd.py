@@ -1,12 +1,10 @@
-"""An etcd cluster as a Store: chooses the URL and the protocol, and the time that a request gets.
+"""An etcd cluster as a Store: chooses the URLs, and the time that a request gets.
 
-    URLs ──detection──▶ the first that responds ──serves gRPC──▶ GrpcApi, with all the URLs that do
-      ▲                            └──────────────only JSON────▶ JsonApi
-      └────────── after a failure, starting at the next URL ◀──────┘
+    URLs ──detection──▶ those that serve gRPC now ──▶ GrpcApi
+      ▲                                                  │
+      └───── after a failure, starting at the next URL ◀─┘
 
 A Store (stores.py) is one of the two clusters of a migration. A *feed* is a watch of all its keys.
-
-A URL that has served gRPC is never used with JSON. One that has served only JSON is examined again at each choice.
 
 A request that times out is sent again with twice the time, because it may only be slow. The next request of its kind
 starts with twice the time that this one has needed.
@@ -18,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from time import monotonic
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
@@ -27,9 +25,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.channel import DIAL_SECONDS
 from kvorum.core.client_urls import Tls
 from kvorum.core.hello import is_other_cluster
-from kvorum.ctl.migration.detection import serves_grpc, serves_only_json
+from kvorum.ctl.migration.detection import require_grpc
 from kvorum.ctl.migration.grpc_api import GrpcApi
-from kvorum.ctl.migration.json_api import JsonApi
 from kvorum.ctl.migration.stores import Feed, Store
 from kvorum.ctl.migration.urls import Url
 from kvorum.errors import KvorumError
@@ -47,17 +44,6 @@ SMALL_SECONDS_MAX."""
 ATTEMPTS_MIN = 3
 BATCH = 128
 """The number of requests that are in flight together, and share a timeout."""
-
-
-class Api(Protocol):
-    """A connection to etcd by gRPC or by JSON. It has the methods of a Store, with an added timeout in `seconds`, after
-    which they raise DeadlineExceeded."""
-
-    def calls(self, method: Method, requests: Sequence[Message], seconds: float) -> list[Any]: ...
-
-    def feed(self, revision: int, seconds: float) -> Feed: ...
-
-    def close(self) -> None: ...
 
 
 class _Kind(NamedTuple):
@@ -91,8 +77,7 @@ class Etcd(Store):
         self._urls = deque(Url(url, tls) for url in urls)  # the current one is the first
         self._user = user
         self._dial_seconds = dial_seconds if len(urls) > 1 else max(dial_seconds, FIRST_SECONDS)
-        self._grpc_urls: set[Url] = set()
-        self._api: Api | None = None
+        self._api: GrpcApi | None = None
         self._timeouts: dict[_Kind, float] = {}
         self._cluster = 0
 
@@ -128,7 +113,7 @@ class Etcd(Store):
             raise errors.Refused(f"{self.name} has led to two clusters, {self._cluster:x} and {header.cluster_id:x}")
         self._cluster = header.cluster_id or self._cluster
 
-    def _retry(self, kind: _Kind, send: Callable[[Api, float], T]) -> T:
+    def _retry(self, kind: _Kind, send: Callable[[GrpcApi, float], T]) -> T:
         """Call `send` with the current connection and the timeout for this `kind` of request, and adapt that timeout.
 
         After a failure it tries the next URL. It raises the last failure after one attempt for each URL (at least
@@ -157,34 +142,23 @@ class Etcd(Store):
                 self._timeouts[kind] = min(max(2 * (monotonic() - began), FIRST_SECONDS), longest)
                 return result
 
-    def _choose(self) -> Api:
-        """Connect to the first URL that works, with the protocol that it serves. Raises Unreachable if no URL responds,
-        or Refused if none serves etcd's API."""
+    def _choose(self) -> GrpcApi:
+        """Connect to the URLs that work, starting at the first. Raises Unreachable if none does."""
         with ThreadPoolExecutor(len(self._urls)) as pool:
             failures = dict(zip(self._urls, pool.map(self._examine, self._urls), strict=True))
-        working = [url for url, failure in failures.items() if failure is None]
+        working = [url for url, failure in failures.items() if not failure]
         if not working:
-            reasons = "; ".join(failure.text for failure in failures.values() if failure is not None)
-            if all(isinstance(failure, errors.Refused) for failure in failures.values()):
-                raise errors.Refused(reasons)
-            raise errors.Unreachable(reasons)
+            raise errors.Unreachable("; ".join(failures.values()))
         self._urls.rotate(-self._urls.index(working[0]))
-        if working[0] not in self._grpc_urls:
-            return JsonApi(working[0], self._user, requires_leader=len(self._urls) > 1)
-        return GrpcApi([url for url in working if url in self._grpc_urls], self._user, self._dial_seconds)
+        return GrpcApi(working, self._user, self._dial_seconds)
 
-    def _examine(self, url: Url) -> KvorumError | None:
-        """Probe the URL, and add it to `_grpc_urls` if it serves gRPC. Returns the reason why it cannot be used now, or
-        None if it can."""
+    def _examine(self, url: Url) -> str:
+        """Probe the URL. Returns the reason why it cannot be used now, or "" if it can."""
         try:
-            if url in self._grpc_urls:
-                if not serves_grpc(url, self._dial_seconds):
-                    return errors.Unavailable(f"{url.address} has stopped serving gRPC")
-            elif not serves_only_json(url, self._dial_seconds):
-                self._grpc_urls.add(url)
+            require_grpc(url, self._dial_seconds)
         except KvorumError as failure:
-            return failure
-        return None
+            return failure.text
+        return ""
 
 
 def _is_large(request: Message) -> bool:

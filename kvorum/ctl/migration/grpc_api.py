@@ -28,7 +28,8 @@ likely receiving a large response over a slow link."""
 
 
 class GrpcApi:
-    """The kvorum.ctl.migration.etcd.Api over gRPC. It starts at the first of `urls`."""
+    """A connection to etcd, which starts at the first of `urls`. It has the methods of a Store, with an added timeout
+    in `seconds`, after which they raise DeadlineExceeded."""
 
     def __init__(self, urls: Sequence[Url], user: tuple[str, str] | None, dial_seconds: float) -> None:
         self._urls = urls

@@ -1,7 +1,7 @@
 """The two clusters of a migration, behind one interface that uses etcd's messages.
 
     Kvorum   kvorum's own client
-    Etcd     etcd's gRPC or JSON API (kvorum.ctl.migration.etcd)
+    Etcd     etcd's gRPC API (kvorum.ctl.migration.etcd)
 
 Both only carry requests. What is copied, and when, is decided in kvorum.ctl.migration.copier.
 """
@@ -37,7 +37,6 @@ class Feed(Protocol):
 
     def get(self, timeout: float) -> WatchResponse | None:
         """The next changes, with all events of a revision together. None if there are none within `timeout` seconds.
-        A response without events shows that changes are still arriving.
 
         Raises:
           Compacted: the history was compacted before it was read.

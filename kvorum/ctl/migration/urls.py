@@ -1,25 +1,16 @@
-"""The URL of an etcd in `kvorumctl migrate --from` or `--to`.
-
-etcd is reached by gRPC or by its JSON API. Both take their address and their TLS settings from the same object.
-"""
+"""The URL of an etcd in `kvorumctl migrate --from` or `--to`, with its TLS settings."""
 
 from __future__ import annotations
 
-import copy
-import http.client
-import socket
 import ssl
 from urllib.parse import urlsplit
 
 from kvorum import errors
 from kvorum._connections import tls_causes
 from kvorum._connections.grpc.dialing import tls_context
-from kvorum._connections.resolver import Rotation
 from kvorum._shared import host_port
 from kvorum.core.client_urls import Tls
 from kvorum.core.endpoints import ETCD_PORT
-
-BROKEN = (OSError, http.client.HTTPException)
 
 
 class Url:
@@ -39,10 +30,6 @@ class Url:
         self.port = parts.port or ETCD_PORT
         self.address = host_port.join(self.host, self.port)
         self.tls = tls
-        self.rotation = Rotation()
-        self.dialed_host = self.host
-        """The host to which JSON requests connect: `host` at first, and later the IP address that responded when
-        detection.py last tested the URL. TLS still verifies `host`."""
         self._has_implied_tls = self.scheme == "https" and "://" not in text
         if self.scheme == "https":
             tls_context(tls)
@@ -54,27 +41,8 @@ class Url:
         except ValueError as error:
             raise errors.Unavailable(str(error)) from None
 
-    def at(self, address: str) -> Url:
-        """A copy that dials this IP address."""
-        pinned = copy.copy(self)
-        pinned.dialed_host = address
-        return pinned
-
-    def http_connection(self, seconds: float) -> http.client.HTTPConnection:
-        """A connection that is dialed by its first request."""
-        connection = self._by_name(seconds)
-        target = (self.dialed_host, self.port)
-        # http.client has no public way to dial one address of a name.
-        vars(connection)["_create_connection"] = lambda _, *options: socket.create_connection(target, *options)
-        return connection
-
-    def _by_name(self, seconds: float) -> http.client.HTTPConnection:
-        if self.scheme == "https":
-            return http.client.HTTPSConnection(self.host, self.port, timeout=seconds, context=self.context())
-        return http.client.HTTPConnection(self.host, self.port, timeout=seconds)
-
     def failure(self, error: Exception) -> errors.KvorumError:
-        """The KvorumError to raise for an error of a connection to this URL (see BROKEN)."""
+        """The KvorumError to raise for an error of a connection to this URL."""
         kind = errors.DeadlineExceeded if isinstance(error, TimeoutError) else errors.ConnectionLost
         text = f"{self.address}: {str(error) or type(error).__name__}"
         if isinstance(error, ssl.SSLCertVerificationError):

@@ -27,7 +27,7 @@ from kvorum.core.watch import State, Watch
 from kvorum.core.watch_channel import WatchChannel
 from kvorum.core.watch_doubts import is_verdict
 from kvorum.core.watch_refusals import PATIENCE_SECONDS
-from kvorum.ctl.migration.detection import serves_grpc
+from kvorum.ctl.migration.detection import require_grpc
 from kvorum.ctl.migration.urls import Url
 from tests.kvorum import harness as calls
 from tests.kvorum.watch_harness import CLUSTER, Harness
@@ -142,7 +142,7 @@ def test_a_frozen_address_is_passed_over(files, members, scheme, monkeypatch):
         client_of(files, scheme, name) as client,
     ):
         assert reading_at(client) == 2
-        assert serves_grpc(Url(f"{scheme}://{name}", Tls(files.ca_file)), HANG_SECONDS)
+        require_grpc(Url(f"{scheme}://{name}", Tls(files.ca_file)), HANG_SECONDS)
 
 
 @pytest.mark.parametrize("login", [{}, {"user": "ada", "password": "secret"}])

@@ -108,35 +108,26 @@ def finish(cluster: Cluster, *words: str) -> str:
 
 @pytest.mark.parametrize(
     ("program", "route"),
-    [("3.5", "no-gateway"), *(("3.7", route) for route in ("no-gateway", "http-port", "https-port", *PROXIES))],
+    [("3.5", "direct"), ("3.7", "direct"), ("3.7", "nginx-grpc")],
     indirect=["program"],
 )
 def test_there_and_back(
     tmp_path: Path, ports: PortBlock, cluster: Cluster, client: kvorum.Client, program: str, route: str
 ) -> None:
     files = TlsFiles(tmp_path / "files")
-    side_address = f"127.0.0.1:{ports.base}"
-    settings = {"auth-token-ttl": "2"}
-    if route.endswith("-port"):
-        settings["listen-client-http-urls"] = f"{route.removesuffix('-port')}://{side_address}"
-        settings |= {"cert-file": files.certificate, "key-file": files.key}
-    if route in ("no-gateway", "nginx-grpc"):
-        settings["enable-grpc-gateway"] = "false"
-    scheme = "https" if route == "https-port" else "http"
+    settings = {"auth-token-ttl": "2", "enable-grpc-gateway": "false"}
     tls = [f"--cacert={files.ca_file}"]
     with ExitStack() as stack:
-        address = stack.enter_context(etcds.etcd(tmp_path, ["a"], settings, scheme, program)).endpoints[0]
-        relay = stack.enter_context(Relay(side_address if route.endswith("-port") else address))
-        url = f"{scheme}://{relay.address}"
+        address = stack.enter_context(etcds.etcd(tmp_path, ["a"], settings, program=program)).endpoints[0]
+        relay = stack.enter_context(Relay(address))
+        url = f"http://{relay.address}"
         if route in PROXIES:
             url = stack.enter_context(nginx(tmp_path, route, ports.base, relay.address, files))
-        direct = f"{scheme}://{address}"
-        direct_flags = tls if scheme == "https" else []
 
         def at_etcd(*words: str) -> str:
-            return etcdctl(direct, ROOT_USER, *direct_flags, *words, check=True).out
+            return etcdctl(address, ROOT_USER, *words, check=True).out
 
-        enable_auth(direct, *direct_flags)
+        enable_auth(address)
         lease = at_etcd("lease", "grant", "600").split()[1]
         at_etcd("put", "leased", "1", f"--lease={lease}")
         for user, text in (([], "etcd requires a user"), (["--user=root:wrong"], "authentication failed")):
@@ -165,6 +156,24 @@ def test_there_and_back(
         client.put("new", "1", lease=new_lease)
         assert "3 keys" in finish(cluster, "--to", url, *tls, ROOT_USER, "--overwrite")
         assert "keys([new])" in at_etcd("lease", "timetolive", f"{new_lease:x}", "--keys")
+
+
+@pytest.mark.parametrize("route", ["http", "https", "nginx-http1", "nginx-http1-tls", "nginx-http2-to-http1"])
+def test_a_url_without_grpc_is_refused_with_the_remedy(
+    tmp_path: Path, ports: PortBlock, cluster: Cluster, program: str, route: str
+) -> None:
+    files = TlsFiles(tmp_path / "files")
+    scheme = "https" if route == "https" else "http"
+    url = f"{scheme}://127.0.0.1:{ports.base}"
+    settings = {"listen-client-http-urls": url, "cert-file": files.certificate, "key-file": files.key}
+    with ExitStack() as stack:
+        stack.enter_context(etcds.etcd(tmp_path, ["a"], settings, scheme, program))
+        if route in PROXIES:
+            url = stack.enter_context(nginx(tmp_path, route, ports.base + 1, f"127.0.0.1:{ports.base}", files))
+        for flag in ("--from", "--to"):
+            done = kvorumctl_process(cluster.endpoint(0), "migrate", flag, url, f"--cacert={files.ca_file}")
+            assert done.code == 2, done
+            assert "use one of etcd's --listen-client-urls" in done.err
 
 
 @pytest.mark.parametrize("stop", [signal.SIGKILL, signal.SIGSTOP])

@@ -1,4 +1,4 @@
-"""JSON is chosen only for a server that is up and declines gRPC."""
+"""A URL without gRPC fails at once with the remedy, and an outage is not mistaken for one."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 
 from kvorum import errors
-from kvorum._connections import resolver
+from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import Tls
-from kvorum.ctl.migration.detection import CONFIRMATIONS, serves_only_json
-from kvorum.ctl.migration.json_api import confirm_json
+from kvorum.ctl.migration.detection import require_grpc
+from kvorum.ctl.migration.etcd import Etcd
 from kvorum.ctl.migration.urls import Url
-from tests.support import shared_name
+from kvorum.wire import Method
 from tests.timing import HANG_SECONDS
 
 Reaction = bytes | dict[str, str] | ErrorCodes | None
@@ -27,7 +27,6 @@ Reaction = bytes | dict[str, str] | ErrorCodes | None
 
 CLOSE = b""
 HTTP_1 = b"HTTP/1.1 400 Bad Request\r\n\r\n"
-JSON = HTTP_1 + b'{"code":3,"message":"etcdserver: key is not provided"}'
 ONLY_SETTINGS = bytes([0, 0, 0, 4, 0, 0, 0, 0, 0])
 
 
@@ -78,64 +77,34 @@ def server(*reactions: Reaction) -> Iterator[Url]:
 
 
 @pytest.mark.parametrize("response", [grpc(3), grpc(14, "etcdserver: no leader"), grpc(16)])
-def test_json_is_not_tried_where_grpc_responds(response: Reaction) -> None:
+def test_any_response_of_grpc_passes(response: Reaction) -> None:
     with server(response) as url:
-        assert not serves_only_json(url, HANG_SECONDS)
+        require_grpc(url, HANG_SECONDS)
 
 
 @pytest.mark.parametrize(
     "decline", [CLOSE, HTTP_1, {":status": "404"}, {":status": "415"}, grpc(12), ErrorCodes.HTTP_1_1_REQUIRED]
 )
-def test_json_is_chosen_where_grpc_is_declined(decline: Reaction) -> None:
-    with server(decline, JSON, decline, decline, decline) as url:
-        assert serves_only_json(url, HANG_SECONDS)
-
-
-@pytest.mark.parametrize("later_closes", range(3))
-def test_an_outage_that_ends_during_the_detection_leads_to_grpc(later_closes: int) -> None:
-    with server(CLOSE, JSON, *[CLOSE] * later_closes, grpc(3)) as url:
-        assert not serves_only_json(url, HANG_SECONDS)
+def test_a_url_without_grpc_gets_one_probe_and_the_remedy(decline: Reaction) -> None:
+    with server(decline) as url, pytest.raises(errors.Unreachable, match=r"serves no gRPC.* --listen-client-urls"):
+        Etcd([url.address], dial_seconds=HANG_SECONDS).call(Method.RANGE, pb.RangeRequest(key=b"k"))
 
 
 @pytest.mark.parametrize(
-    "reactions",
+    ("reaction", "reason"),
     [
-        [{":status": "502"}],
-        [{":status": "503"}],
-        [ONLY_SETTINGS],
-        [ErrorCodes.REFUSED_STREAM],
-        [grpc(9, "etcdserver: rpc not supported for learner")],
-        [CLOSE, CLOSE],
-        [HTTP_1, b"HTTP/1.1 502 Bad Gateway\r\n\r\n"],
-        [CLOSE, JSON, {":status": "502"}],
+        ({":status": "502"}, "HTTP status 502"),
+        ({":status": "503"}, "HTTP status 503"),
+        (ONLY_SETTINGS, "connection lost"),
+        (ErrorCodes.REFUSED_STREAM, "has reset the call"),
+        (grpc(9, "etcdserver: rpc not supported for learner"), "is a learner"),
     ],
 )
-def test_an_outage_decides_nothing(reactions: list[Reaction]) -> None:
-    with server(*reactions) as url, pytest.raises((errors.Unavailable, errors.Ambiguous)):
-        serves_only_json(url, HANG_SECONDS)
+def test_an_outage_is_named(reaction: Reaction, reason: str) -> None:
+    with server(reaction) as url, pytest.raises(errors.Unavailable, match=reason):
+        require_grpc(url, HANG_SECONDS)
 
 
-def test_silence_decides_nothing() -> None:
+def test_silence_is_a_timeout() -> None:
     with server(None) as url, pytest.raises(errors.DeadlineExceeded):
-        serves_only_json(url, 0.05)
-
-
-def test_a_server_with_neither_protocol_is_refused() -> None:
-    with (
-        server(HTTP_1, b"HTTP/1.1 404 Not Found\r\n\r\n") as url,
-        pytest.raises(errors.Refused, match=r"serves no gRPC, and refuses JSON .HTTP status 404"),
-    ):
-        serves_only_json(url, HANG_SECONDS)
-
-
-def test_json_passes_over_a_frozen_address_of_a_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(socket, "getaddrinfo", shared_name.getaddrinfo)
-    monkeypatch.setattr(resolver, "NEXT_ADDRESS_SECONDS", 0.01)
-    with (
-        server(HTTP_1, JSON, *[HTTP_1] * CONFIRMATIONS, JSON) as member,
-        socket.create_server(("127.0.0.1", 0)) as frozen,
-        shared_name.in_front_of([f"127.0.0.1:{frozen.getsockname()[1]}", member.address]) as (name, _),
-    ):
-        url = Url(f"http://{name}", member.tls)
-        assert serves_only_json(url, HANG_SECONDS)
-        confirm_json(url, HANG_SECONDS)
+        require_grpc(url, 0.05)

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import ssl
-import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import grpc
@@ -44,36 +42,38 @@ def root(tmp_path: Path) -> Certificate:
     return Certificate(tmp_path / "root", ca=True)
 
 
+class OnlyRange(grpc.GenericRpcHandler):
+    def service(self, details):
+        if details.method.startswith("/kvorum."):
+            return None
+        return grpc.unary_unary_rpc_method_handler(
+            lambda *_: pb.RangeResponse(header={"revision": 7}).SerializeToString()
+        )
+
+
 @contextmanager
-def serving(certificate: Certificate) -> Iterator[str]:
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self) -> None:
-            self.rfile.read(int(self.headers["Content-Length"]))
-            body = b'{"header":{"revision":"7"}}'
-            self.send_response(200)
-            self.send_header("Content-Length", str(len(body)))
-            self.end_headers()
-            self.wfile.write(body)
+def serving(certificate: Certificate, client_ca: Certificate | None = None) -> Iterator[str]:
+    identity = Path(certificate.key_file).read_bytes(), Path(certificate.file).read_bytes()
+    trusted = client_ca and Path(client_ca.file).read_bytes()
+    server = grpc.server(ThreadPoolExecutor(1), [OnlyRange()])
+    port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([identity], trusted, bool(trusted)))
+    server.start()
+    try:
+        yield f"https://127.0.0.1:{port}"
+    finally:
+        server.stop(None).wait()
 
-        def log_message(self, *_: object) -> None:
-            pass
 
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.set_ciphers("DEFAULT:@SECLEVEL=0")
-    context.load_cert_chain(certificate.file, certificate.key_file)
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.socket = context.wrap_socket(server.socket, server_side=True)
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        try:
-            yield f"https://127.0.0.1:{server.server_port}"
-        finally:
-            server.shutdown()
+def revision_at(etcd: Etcd) -> int:
+    """Reads on a new connection."""
+    with closing(etcd):
+        return etcd.calls(Method.RANGE, [pb.RangeRequest(key=b"a")])[0].header.revision
 
 
 def read_revision(server: Certificate, cacert: Certificate | None) -> int:
     tls = cacert and Tls(cacert.file)
-    with serving(server) as url, closing(Etcd([url], tls)) as etcd:
-        return etcd.calls(Method.RANGE, [pb.RangeRequest(key=b"a")])[0].header.revision
+    with serving(server) as url:
+        return revision_at(Etcd([url], tls))
 
 
 def test_certificates_outside_the_profile_of_rfc_5280_are_accepted(tmp_path: Path, root: Certificate) -> None:
@@ -111,39 +111,10 @@ def test_chain_name_and_validity_are_verified(tmp_path: Path, root: Certificate)
             read_revision(server, cacert)
 
 
-class OnlyRange(grpc.GenericRpcHandler):
-    def service(self, details):
-        if details.method.startswith("/kvorum."):
-            return None
-        return grpc.unary_unary_rpc_method_handler(
-            lambda *_: pb.RangeResponse(header={"revision": 7}).SerializeToString()
-        )
-
-
-@contextmanager
-def serving_grpc(certificate: Certificate, client_ca: Certificate | None = None) -> Iterator[str]:
-    identity = Path(certificate.key_file).read_bytes(), Path(certificate.file).read_bytes()
-    trusted = client_ca and Path(client_ca.file).read_bytes()
-    server = grpc.server(ThreadPoolExecutor(1), [OnlyRange()])
-    port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([identity], trusted, bool(trusted)))
-    server.start()
-    try:
-        yield f"https://127.0.0.1:{port}"
-    finally:
-        server.stop(None).wait()
-
-
-def revision_at(etcd: Etcd) -> int:
-    """Reads on a new connection."""
-    with closing(etcd):
-        return etcd.calls(Method.RANGE, [pb.RangeRequest(key=b"a")])[0].header.revision
-
-
-@pytest.mark.parametrize("serve", [serving, serving_grpc])
-def test_the_common_name_does_not_name_the_host(tmp_path: Path, root: Certificate, serve) -> None:
+def test_the_common_name_does_not_name_the_host(tmp_path: Path, root: Certificate) -> None:
     """Otherwise the certificate of a user who is named like the host would pass for the host's."""
     with (
-        serve(Certificate(tmp_path / "localhost", root, address="")) as url,
+        serving(Certificate(tmp_path / "localhost", root, address="")) as url,
         pytest.raises(errors.Unreachable, match="mismatch"),
     ):
         revision_at(Etcd([url.replace("127.0.0.1", "localhost")], Tls(root.file), dial_seconds=HANG_SECONDS))
@@ -151,7 +122,7 @@ def test_the_common_name_does_not_name_the_host(tmp_path: Path, root: Certificat
 
 def test_a_new_connection_uses_the_renewed_certificate(tmp_path: Path, root: Certificate) -> None:
     user = Certificate(tmp_path / "user", root, days=-1)
-    with serving_grpc(Certificate(tmp_path / "server", root), root) as url:
+    with serving(Certificate(tmp_path / "server", root), root) as url:
         etcd = Etcd([url], Tls(root.file, user.file, user.key_file), dial_seconds=HANG_SECONDS)
         Path(user.key_file).unlink()
         with pytest.raises(errors.Unreachable, match="No such file"):
