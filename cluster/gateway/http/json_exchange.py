@@ -23,12 +23,12 @@ from google.protobuf.message import Message
 
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.http.handlers import ResponseWriter
+from cluster.gateway.http.json_codec import BadJson, JsonSplitter, filling, message_of, quoted
 from cluster.gateway.http.json_headers import DEADLINE_EXCEEDED, Deadlines, Metadata
 from cluster.gateway.http.json_output import Lines, Output, memory_of
 from cluster.gateway.local_calls import LOCAL, STREAMS
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.json_codec import BadJson, JsonSplitter, filling, message_of, quoted
 from kvorum.errors import Code
 from kvorum.wire import Method
 from native import edge

@@ -18,13 +18,13 @@ from cluster.gateway.http.access import Access
 from cluster.gateway.http.client_pages import ClientPages
 from cluster.gateway.http.handlers import AfterBody, Headers, RawConnection, Request, RequestHandler, ResponseWriter
 from cluster.gateway.http.http1 import Connections
+from cluster.gateway.http.json_codec import quoted
 from cluster.gateway.http.json_exchange import NUMBERS, Context, Stream, Unary, error_text
 from cluster.gateway.http.json_headers import DEADLINE_EXCEEDED, BadTimeout, metadata_of
 from cluster.gateway.responses import Responses
 from cluster.serving import pages
 from cluster.serving.pages import JSON, TEXT
 from kvorum import errors, wire
-from kvorum._shared.json_codec import quoted
 from kvorum.errors import Code
 from kvorum.wire import Method
 from native import edge

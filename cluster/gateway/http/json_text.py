@@ -1,5 +1,5 @@
 """Converts an encoded protobuf message to JSON in steps of bounded cost. The text is that of
-kvorum/_shared/json_codec.py.
+cluster/gateway/http/json_codec.py.
 
     a large message ──▶ runs of at most SLICE_BYTES, by field ──▶ the text of each run, in the order of the fields
                             └─ a single larger message: the same again
@@ -16,8 +16,8 @@ from typing import NamedTuple
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from cluster.gateway.http.json_codec import Field, is_repeated, text_of
 from kvorum._shared import varint
-from kvorum._shared.json_codec import Field, is_repeated, text_of
 from kvorum.etcd_pb2 import KeyValue
 from native import edge
 

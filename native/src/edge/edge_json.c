@@ -1,5 +1,5 @@
 /* etcd's JSON of KeyValues, which make up nearly all of a large response. The text is that of
- * kvorum/_shared/json_codec.py, which takes twenty times as long, and which converts whatever is left here. */
+ * cluster/gateway/http/json_codec.py, which takes twenty times as long, and which converts whatever is left here. */
 #include "edge_inside.h"
 
 #include <openssl/evp.h>

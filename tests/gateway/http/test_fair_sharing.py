@@ -15,12 +15,11 @@ from google.protobuf.message import Message
 from cluster import scheduler
 from cluster.gateway import backlogs
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
-from cluster.gateway.http import http1, json_exchange, json_output, json_text
+from cluster.gateway.http import http1, json_codec, json_exchange, json_output, json_text
 from cluster.ipc.message_types import Tick
 from cluster.scheduler import TURN_SECONDS
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from kvorum._shared import json_codec
 from kvorum.wire import Kind, Method
 from native import edge
 from native.edge import Batch

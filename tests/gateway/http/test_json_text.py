@@ -13,9 +13,9 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from cluster.gateway.http import json_text
+from cluster.gateway.http.json_codec import is_repeated, text_of
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from kvorum._shared.json_codec import is_repeated, text_of
 from native import edge
 
 KINDS = sorted({shape.response for shape in wire.METHODS.values()}, key=lambda kind: kind.__name__)

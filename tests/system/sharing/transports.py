@@ -13,9 +13,9 @@ from typing import NamedTuple, Protocol
 import grpc
 from google.protobuf.message import Message
 
+from cluster.gateway.http import json_codec
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from kvorum._shared import json_codec
 from kvorum.core.chunks import Chunks, Parts
 from kvorum.wire import Kind, Method
 from tests.support import zmtp

@@ -11,8 +11,8 @@ from google.protobuf.message import Message
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.gateway.http.json_codec import BadJson, JsonSplitter, message_of, quoted, text_of
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.json_codec import BadJson, JsonSplitter, message_of, quoted, text_of
 
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1) | st.just(0)
 KV = st.builds(
