@@ -54,8 +54,9 @@ def save(settings: Settings, filename: tuple[Path, ...]) -> None:
     settings.ignore_format()
     if len(filename) != 1:
         raise Failure(Exit.BAD_ARGS, "snapshot save expects one argument")
+    _require_one_endpoint(settings)
     try:
-        _save(_one_endpoint(settings), filename[0])
+        _save(settings, filename[0])
     except OSError as error:
         raise Failure(Exit.IO, str(error)) from None
 
@@ -81,7 +82,8 @@ def rotate(settings: Settings, directory: Path, retention: float, record: Path |
     settings.ignore_format()
     try:
         with _recorded(record):
-            _rotate(_one_endpoint(settings), directory, retention)
+            _require_one_endpoint(settings)
+            _rotate(settings, directory, retention)
     except OSError as error:
         reason = str(error) if error.filename else error.strerror
         raise Failure(Exit.IO, f"cannot keep snapshots in {directory}: {reason}") from None
@@ -158,12 +160,10 @@ def _recorded(directory: Path | None) -> Iterator[None]:
                 warn(f"cannot record the failure: {error}")
 
 
-def _one_endpoint(settings: Settings) -> Settings:
-    settings = settings.last_endpoints_only()
+def _require_one_endpoint(settings: Settings) -> None:
     if len(settings.endpoints) != 1:
         listed = " ".join(settings.endpoints)
         raise Failure(Exit.BAD_ARGS, f"snapshot must be requested to one selected node, not multiple [{listed}]")
-    return settings
 
 
 def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None = None) -> None:

@@ -8,7 +8,7 @@ a serializable read needs no leader, and an election may end before the command'
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from typing import Protocol
 
@@ -24,9 +24,8 @@ class Open(Protocol):
         """Create a client that tries these endpoints in their order."""
 
 
-def working_client(endpoints: list[str], open: Open, timeout: float, preferred: Collection[str] = ()) -> Client:
-    """A client whose first endpoint works, if any does. `timeout` applies to each step at each endpoint. The
-    `preferred` endpoints are tried first, even if others respond sooner.
+def working_client(endpoints: list[str], open: Open, timeout: float) -> Client:
+    """A client whose first endpoint works, if any does. `timeout` applies to each step at each endpoint.
 
     Raises:
       AuthFailed: the user name or password is wrong.
@@ -34,7 +33,7 @@ def working_client(endpoints: list[str], open: Open, timeout: float, preferred: 
     responded: list[str] = []
     with ExitStack() as stack:
         probes = {endpoint: stack.enter_context(open([endpoint], log_in=False)) for endpoint in set(endpoints)}
-        for endpoint in _responding(probes, timeout, preferred):
+        for endpoint in _responding(probes, timeout):
             responded.append(endpoint)
             with ExitStack() as candidate:
                 client = candidate.enter_context(open([endpoint, *endpoints], log_in=True))
@@ -44,8 +43,8 @@ def working_client(endpoints: list[str], open: Open, timeout: float, preferred: 
     return open([*responded, *endpoints], log_in=True)
 
 
-def _responding(probes: Mapping[str, Client], timeout: float, preferred: Collection[str]) -> Iterator[str]:
-    """Yield the endpoints that respond to a Hello request: the preferred ones first, and otherwise the fastest first.
+def _responding(probes: Mapping[str, Client], timeout: float) -> Iterator[str]:
+    """Yield the endpoints that respond to a Hello request, the fastest first.
 
     `probes` has a client for each endpoint. All requests are sent at once.
     """
@@ -57,7 +56,7 @@ def _responding(probes: Mapping[str, Client], timeout: float, preferred: Collect
     while calls:
         for endpoint, call in list(calls.items()):
             probes[endpoint].drive(POLL_SECONDS)
-            if call.finished and (endpoint in preferred or calls.keys().isdisjoint(preferred)):
+            if call.finished:
                 del calls[endpoint]
                 if call.error is None:
                     yield endpoint

@@ -1,4 +1,4 @@
-"""Makes click accept etcdctl's syntax for flags: --prefix=true, --prefix=0, and --endpoints=A --endpoints=B.
+"""Makes click accept etcdctl's syntax for flags: --prefix=true, --prefix=0, and repeated flags.
 
 The last occurrence of a boolean flag wins. It overrides the flag's default and its environment variable.
 
@@ -8,6 +8,7 @@ no other option: with an unset variable, `--prefix $UNSET --dry-run` would use -
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from typing import Any
 
@@ -17,16 +18,16 @@ from click.core import ParameterSource
 from kvorum._shared.go_syntax import BOOLEANS
 from kvorum.ctl.base.empty_arguments import not_empty
 
-LAST_LIST = "last list of "
-"""The prefix of the key in click's Context.meta under which a ListOption keeps the list of its last occurrence.
-
-The option's name follows the prefix. For `--endpoints=a --endpoints=b,c` the value is ["b", "c"]. It is [] if the
-option is given only once.
-"""
-
 
 class ListOption(click.Option):
     """An option whose value is a comma-separated list. If it is repeated, the lists are concatenated."""
+
+
+class EndpointsOption(click.Option):
+    """--endpoints, which may be repeated only with the same value.
+
+    etcdctl joins the lists. But if an alias names one cluster and its caller another, a write could then reach either.
+    """
 
 
 class GoFlags(click.Command):
@@ -80,8 +81,9 @@ def _plain(
         elif isinstance(option, ListOption) and (given := [value] if equals else _next_value(ctx, name, rest)):
             # click keeps only an option's last value, so each occurrence gets the earlier values too.
             earlier = [one[1] for one in groups if one[0] == name]
-            ctx.meta[f"{LAST_LIST}{option.name}"] = [*map(str.strip, given[0].split(","))] if earlier else []
             groups.append([name, ",".join([*earlier[-1:], *given])])
+        elif isinstance(option, EndpointsOption) and (given := [value] if equals else _next_value(ctx, name, rest)):
+            groups.append([name, *given])
         elif option is not None and not option.is_flag:
             groups.append([arg] if equals else [arg, *_next_value(ctx, name, rest)])
         elif option is None or (equals and (value not in BOOLEANS or name not in option.opts)):
@@ -93,7 +95,20 @@ def _plain(
                 groups.append([name])
             else:
                 off.append(option)
+    _refuse_repeated_endpoints(ctx, options, groups)
     return [arg for one in groups for arg in one], off
+
+
+def _refuse_repeated_endpoints(ctx: click.Context, options: dict[str, click.Option], groups: list[list[str]]) -> None:
+    values = [value for name, *rest in groups if isinstance(options.get(name), EndpointsOption) for value in rest]
+    different = list(dict.fromkeys(values))
+    if len(different) > 1 and not ctx.resilient_parsing:
+        joined = shlex.quote(",".join(different))
+        raise click.UsageError(
+            "--endpoints is repeated, and its values may name different clusters. Give it once. If they are members of "
+            f"one cluster, write --endpoints={joined}",
+            ctx,
+        )
 
 
 def option_names(ctx: click.Context) -> set[str]:

@@ -15,7 +15,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, fields
 from functools import cached_property
 from typing import Any
 
@@ -26,9 +26,9 @@ from kvorum import errors
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
 from kvorum.core.login import Token
 from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, is_native
-from kvorum.ctl.base import environment, failover, passwords, unsupported_flags
+from kvorum.ctl.base import environment, passwords, unsupported_flags
 from kvorum.ctl.base.errors import Exit, Failure, warn
-from kvorum.ctl.base.flag_syntax import LAST_LIST, GoFlags, ListOption
+from kvorum.ctl.base.flag_syntax import EndpointsOption, GoFlags
 from kvorum.ctl.base.parameter_types import Duration, Endpoints, Revision
 from kvorum.ctl.base.printer import FORMATS, Printer
 from kvorum.ctl.base.protocols import Protocols
@@ -65,8 +65,6 @@ class Settings:
     has_command_timeout: bool = False
     """Whether the user has set --command-timeout, by the flag or a variable."""
     protocols: Protocols = field(default_factory=Protocols)
-    _preferred: list[str] = field(default_factory=list)
-    """The endpoints of the last of several --endpoints flags. They are tried first: older releases used only them."""
     _has_named_endpoints: bool = True
     _login_lock: threading.Lock = field(default_factory=threading.Lock)
 
@@ -101,13 +99,6 @@ class Settings:
         if self.write_out != "simple" and (given or self.write_out not in FORMATS):
             warn(f"--write-out={self.write_out} has no effect on this command")
 
-    def last_endpoints_only(self) -> Settings:
-        """The settings for a single-endpoint command: if --endpoints is repeated, only the last one is used."""
-        if not self._preferred:
-            return self
-        warn("this command uses only the last --endpoints")
-        return replace(self, endpoints=self._preferred)
-
     def client(self, endpoint: str) -> Client:
         """A client that uses only this endpoint. This method is thread-safe."""
         with self._login_lock:  # prompt for the password only once
@@ -124,11 +115,10 @@ class Settings:
         """A client that starts at a working endpoint, if there is one, and can fail over to the others."""
         if len(endpoints) < 2:
             return self._open(endpoints, login)
+        from kvorum.ctl.base import failover  # imported lazily to keep startup fast
+
         return failover.working_client(
-            endpoints,
-            lambda endpoints, log_in: self._open(endpoints, login if log_in else None),
-            self.dial_timeout,
-            self._preferred,
+            endpoints, lambda endpoints, log_in: self._open(endpoints, login if log_in else None), self.dial_timeout
         )
 
     def _open(self, endpoints: list[str], login: passwords.User | None) -> Client:
@@ -243,7 +233,7 @@ def global_options(*, top: bool) -> list[click.Parameter]:
         if top:
             # ETCDCTL_ENDPOINTS names etcd's client ports, so settings() reads it separately.
             env["envvar"] = environment.variables(name)[: 1 if name == "endpoints" else 2]
-        return (ListOption if name == "endpoints" else click.Option)(
+        return (EndpointsOption if name == "endpoints" else click.Option)(
             [*names], default=default if top else None, expose_value=False, callback=keep, hidden=not top, **env, **more
         )
 
@@ -253,7 +243,8 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             default=DEFAULT_ENDPOINT,
             type=Endpoints(),
             metavar="HOST:PORT,...",
-            help="Comma-separated endpoints: native ones (HOST:PORT) or client URLs (http://, https://, unix://).  "
+            help="Comma-separated endpoints: native ones (HOST:PORT) or client URLs (http://, https://, unix://). "
+            "Give it once; after the command, it overrides one before the command.  "
             f"[default: {DEFAULT_ENDPOINT}, or with TLS {DEFAULT_CLIENT_PORT}]",
         ),
         option(
@@ -391,8 +382,7 @@ def settings(ctx: click.Context) -> Settings:
     kept = {each.name: values[each.name] for each in fields(Settings) if each.name in values}
     kept["has_command_timeout"] = _TIMEOUT_GIVEN in ctx.meta
     is_named = _ENDPOINTS_GIVEN in ctx.meta or bool(os.environ.get("ETCDCTL_ENDPOINTS"))
-    preferred = ctx.meta.get(LAST_LIST + "endpoints", [])
-    return Settings(**kept, protocols=protocols, _preferred=preferred, _has_named_endpoints=is_named)
+    return Settings(**kept, protocols=protocols, _has_named_endpoints=is_named)
 
 
 def _protocols(values: dict[str, Any], given: set[str], *, needs_kvorum: bool) -> Protocols:

@@ -209,27 +209,22 @@ def test_a_key_to_watch_overrides_etcdctls_variable(
     assert capsys.readouterr().err == "Warning: ETCDCTL_WATCH_KEY is ignored: a key is given\n"
 
 
-def test_the_last_of_repeated_endpoints_is_preferred(start: Start) -> None:
-    """A wrapper may name a default, which its caller overrides."""
+def test_repeated_endpoints_are_refused_with_a_remedy(start: Start) -> None:
+    """An alias may name one cluster, and its caller another."""
     first, second = start().address, start().address
-    for default, chosen in ((first, second), (second, first)):
-        err = ctl("--debug", "--dial-timeout=1m", "--endpoints", default, "--endpoints", chosen, "get", "a")[2]
-        assert f"connected to {chosen}" in err.decode()
+    flags = "--endpoints", first, f"--endpoints={second}"
+    for words in ((*flags, "put", "a", "b"), ("put", "a", "b", *flags)):
+        code, out, err = ctl(*words)
+        assert (code, out) == (Exit.ERROR, b"")
+        assert f"write --endpoints={first},{second}\n" in err.decode()
+    for address in (first, second):
+        assert ctl("--endpoints", address, "--endpoints", address, "get", "a")[:2] == (0, b"")
 
 
-def test_a_snapshot_is_asked_of_the_last_of_repeated_endpoints(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(self: Settings) -> None:
-        raise Failure(Exit.BAD_CONNECTION, f"asked {self.endpoints}")
-
-    monkeypatch.setattr(Settings, "connected", refuse)
-    err = ctl("--endpoints=127.0.0.1:1", "--endpoints=127.0.0.1:2", "snapshot", "save", "db")[2]
-    assert err == b"Warning: this command uses only the last --endpoints\nError: asked ['127.0.0.1:2']\n"
-
-
-def test_repeated_endpoints_are_joined(start: Start) -> None:
+def test_endpoints_after_the_command_override_those_before_it(start: Start) -> None:
     first, second = start().address, start().address
-    code, out, _ = ctl("--endpoints", first, f"--endpoints={second}", "endpoint", "status")
-    assert (code, [line.partition(",")[0] for line in out.decode().splitlines()]) == (0, [first, second])
+    code, out, _ = ctl("--endpoints", first, "endpoint", "status", f"--endpoints={second}")
+    assert (code, [line.partition(",")[0] for line in out.decode().splitlines()]) == (0, [second])
 
 
 def test_the_variable_for_cluster_works(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:

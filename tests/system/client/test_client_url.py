@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import json
 import subprocess
+from contextlib import ExitStack
 
 import pytest
 
@@ -189,13 +190,15 @@ def test_an_older_etcd_streams_a_range_in_pages(etcd, monkeypatch):
 def test_a_backup_and_a_watch_outlive_the_leader(cluster, flags, tmp_path):
     leader, everywhere = cluster.leader(), ",".join(map(cluster.url, range(3)))
     first = put(everywhere, *flags, "watched", "1")
-    preferred = f"--endpoints={cluster.url(leader)}"
-    command = kvorumctl_command(everywhere, preferred, *flags, *PATIENT, "watch", "watched", f"--rev={first}")
-    with (
-        backup_agents.agent(cluster.url(leader), tmp_path / "archive", *flags),
-        Child(command, stdout=subprocess.PIPE, text=True) as watch,
-    ):
-        assert [watch.stdout.readline() for _ in range(3)] == ["PUT\n", "watched\n", "1\n"]
+    followers = [cluster.host(member) for member in range(3) if member != leader]
+    with ExitStack() as stack:
+        stack.enter_context(backup_agents.agent(cluster.url(leader), tmp_path / "archive", *flags))
+        relays = [stack.enter_context(Relay(f"{host}:2379")) for host in followers]
+        endpoints = ",".join([cluster.url(leader), *(f"https://{relay.address}" for relay in relays)])
+        command = kvorumctl_command(endpoints, *flags, *PATIENT, "watch", "watched", f"--rev={first}")
+        with relays[0].outage(), relays[1].outage():  # so that the watch begins at the leader
+            watch = stack.enter_context(Child(command, stdout=subprocess.PIPE, text=True))
+            assert [watch.stdout.readline() for _ in range(3)] == ["PUT\n", "watched\n", "1\n"]
         backup_agents.await_backup(tmp_path / "archive", first)
         cluster.destroy(leader)
         cluster.await_ready()
