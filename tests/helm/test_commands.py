@@ -170,7 +170,6 @@ def restored(source: str, point: str = "") -> str:
         ({"restore_from": "s3://a"}, [restored("")], "restores nothing"),
         ({"restore_from": "s3://a"}, [restored("s3://a"), restored("")], "restores nothing"),
         ({"restore_from": "s3://a", "restore_point": "7"}, [restored("s3://a")], "restores nothing"),
-        ({"restore_from": "s3://a"}, [ONE], ""),  # an earlier release, which the hook after the upgrade replaces
         ({}, [restored("")], ""),
         ({"forced": "db-0"}, [ONE], ""),
         ({"forced": "db-0"}, [ONE + LEADS], "--set forceNewCluster="),

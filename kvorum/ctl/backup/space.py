@@ -52,14 +52,17 @@ class Need(NamedTuple):
 
 
 def need_of(status: pb.StatusResponse) -> Need:
-    """The free space that the member with this status needs on its disk."""
+    """The free space that the member with this status needs on its disk.
+
+    A member that cannot read its own file of metrics reports neither the size of its files nor its headroom.
+    """
     metrics = {metric.name: metric.value for metric in status.metrics}
     data = max(status.dbSizeInUse, 1)
-    store = int(metrics.get("kvorum_store_size_bytes") or status.dbSize)  # members before 0.7.0 do not report it
+    store = int(metrics.get("kvorum_store_size_bytes") or status.dbSize)
     # `growth` lets the store double, or grow in proportion until its data reaches the quota, whichever is less.
     growth = min(store, store * (status.dbSizeQuota - data) // data) if status.dbSizeQuota > 0 else store
     growth = max(growth, RESERVE_BYTES)
-    reserved = RESERVE_BYTES + store  # members before 0.3.0 report no headroom
+    reserved = RESERVE_BYTES + store
     if (headroom := metrics.get("kvorum_disk_headroom_bytes")) is not None:
         # With much free space, a member reports the reserve of the largest store instead of its own.
         reported = int(metrics[_FREE.format("data")] - headroom)

@@ -74,7 +74,7 @@ def _print(report: dict[str, Any]) -> None:
     print(f"Hashes compared: {report['hashes_compared']}{last}")
     if good := report["last_good"]:
         print(f"Last good point: revision {good['revision']} of {good['time']} (--to-point {good['point']})")
-    conflicts = report.get("conflicts", [])  # the `kvorum` command can be of an earlier release
+    conflicts = report["conflicts"]
     for conflict in conflicts:
         print(f"Conflict: {conflict}")
     if not report["faults"]:

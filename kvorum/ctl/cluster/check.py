@@ -72,8 +72,7 @@ def health(settings: Settings, archive: str | None) -> None:
         print(go_format.dumps({"health": not found, "problems": listed, "can_go_back_to": release}))
     else:
         print("\n".join(_described(survey, found)))
-        # Scripts for earlier releases compare the text, so the extra line needs a terminal, or a member with the
-        # setting compatible-with, which those releases lack.
+        # Scripts compare the text, so the extra line needs a terminal, or a member with the setting compatible-with.
         if release and (sys.stdout.isatty() or way_back.is_requested(survey)):
             print(way_back.describe(survey))
     if found:

@@ -41,11 +41,8 @@ class Report(NamedTuple):
     members: list[tuple[str, str]]
     """The name and the ID of each member that the pod knows."""
     has_leader: bool
-    restored: str | None
-    """The hash of the restore from which the pod's data comes, as in Release.restore.
-
-    It is "" if the data was not restored, and None if the pod runs an older kvorum that lacks the metric.
-    """
+    restored: str
+    """The hash of the restore from which the pod's data comes, as in Release.restore, or "" if it was not restored."""
     has_wrong_password: bool
 
 
@@ -61,7 +58,7 @@ def parse(page: bytes) -> Report | None:
         applied=values.get("etcd_server_proposals_applied_total", 0),
         members=members,
         has_leader=values.get("etcd_server_has_leader") == 1,
-        restored=origins[0] if origins else None,
+        restored=origins[0] if origins else "",
         has_wrong_password=values.get("kvorum_root_password_file_mismatch") == 1,
     )
 
@@ -104,7 +101,7 @@ def decide(release: Release, pods: int, reports: Sequence[Report]) -> Verdict:
 
 def _ignored_restore(release: Release, reports: Sequence[Report]) -> str:
     """The text of the refusal if a restore is requested but a pod has other data, and otherwise ""."""
-    if not release.restore or all(report.restored in (None, release.restore) for report in reports):
+    if not release.restore or all(report.restored == release.restore for report in reports):
         return ""
     return (
         f"restore.from restores nothing: the volumes of {release.name} already have data, which stays as it is.\n"

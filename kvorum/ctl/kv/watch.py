@@ -21,7 +21,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._connections.waiting import Wakeup
 from kvorum.core.watch import WatchOptions
 from kvorum.ctl.base import child_command, environment, go_format
-from kvorum.ctl.base.errors import Exit, Failure, warn
+from kvorum.ctl.base.errors import Exit, Failure
 from kvorum.ctl.base.options import Command, Settings, warn_if_given, with_settings
 from kvorum.ctl.base.parameter_types import Bytes, Revision
 from kvorum.ctl.base.printer import Printer
@@ -124,15 +124,7 @@ def _from_environment() -> tuple[bytes, bytes]:
 
 def _words(words: Sequence[bytes]) -> Sequence[bytes]:
     """The key and perhaps the range end, from the command line or the environment."""
-    # A key on the command line overrides etcdctl's variables, but conflicts with kvorumctl's.
-    if words and not any(os.environ.get(f"KVORUMCTL_WATCH_{name}") for name in ("KEY", "RANGE_END")):
-        key = b""
-        end = b""
-        for variable in filter(os.environ.get, ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")):
-            # etcdctl refuses this, but older kvorumctl releases accepted it.
-            warn(f"{variable} is ignored: a key is given")
-    else:
-        key, end = _from_environment()
+    key, end = _from_environment()
     if key and words:
         raise Failure(Exit.BAD_ARGS, "bad number of arguments (found conflicting environment key)")
     if key:

@@ -151,6 +151,7 @@ def test_it_works(run: Run, line: str, out: str) -> None:
         ("user add u:", "empty password"),
         ("get a --endpoints=,", "names no endpoint"),
         ("KVORUMCTL_WATCH_KEY=a watch b", "conflicting environment key"),
+        ("ETCDCTL_WATCH_KEY=a watch b", "conflicting environment key"),
         ("ETCDCTL_WATCH_RANGE_END=a watch", "ETCDCTL_WATCH_KEY is empty"),
     ],
 )
@@ -199,14 +200,6 @@ def test_srv_records_in_the_environment_do_not_lead_to_the_default_endpoint(monk
     monkeypatch.setattr(options, "Client", lambda *_, **__: pytest.fail("it connects"))
     code, _, err = ctl("put", "a", "b")
     assert (code, b"name the endpoints with --endpoints" in err) == (Exit.BAD_FEATURE, True)
-
-
-def test_a_key_to_watch_overrides_etcdctls_variable(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setenv("ETCDCTL_WATCH_KEY", "a")
-    assert (watch._words([]), watch._words([b"b"])) == ([b"a"], [b"b"])
-    assert capsys.readouterr().err == "Warning: ETCDCTL_WATCH_KEY is ignored: a key is given\n"
 
 
 def test_repeated_endpoints_are_refused_with_a_remedy(start: Start) -> None:

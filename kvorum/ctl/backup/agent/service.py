@@ -211,11 +211,8 @@ class Service:
                     return
                 if isinstance(error, _FINAL):
                     raise
-                if not self._following.is_set():
-                    if _is_older_release(error):  # final only at the start: later, one old member may have rejoined
-                        raise errors.ChangesUnsupported from error
-                    if _is_misconfigured(error):
-                        raise
+                if not self._following.is_set() and _is_final_at_start(error):
+                    raise
                 self._reports.failed(task, error)
                 pause = retry_seconds = min(max(retry_seconds * 2, retry_seconds_max / 16), retry_seconds_max)
             else:
@@ -235,13 +232,11 @@ def _disk_errors(space: MemberSpace) -> Iterator[None]:
         raise StoreUnavailable(f"cannot read the free space of {space.directory}: {error.strerror}") from error
 
 
-def _is_misconfigured(error: Exception) -> bool:
-    """Whether the error shows wrong settings of the storage, or of a client URL (kvorum._connections.grpc)."""
+def _is_final_at_start(error: Exception) -> bool:
+    """Whether the error shows wrong settings of the storage or of a client URL (kvorum._connections.grpc), or a cluster
+    that has no journal of changes."""
+    if isinstance(error, errors.ChangesUnsupported):
+        return True
     if isinstance(error, StoreError):
         return not isinstance(error, StoreUnavailable)
     return type(error) is errors.Refused and error.code is errors.Code.FAILED_PRECONDITION
-
-
-def _is_older_release(error: Exception) -> bool:
-    unknown = isinstance(error, errors.Refused) and error.code == errors.Code.UNIMPLEMENTED
-    return unknown or isinstance(error, errors.ChangesUnsupported)

@@ -24,7 +24,7 @@ from tests.kvorum._shared.backup.model import MemoryStore
 @pytest.mark.parametrize(
     ("failure", "text"),
     [
-        (errors.Refused("unknown method 46", errors.Code.UNIMPLEMENTED), "newer release on every member"),
+        (errors.ChangesUnsupported(), "newer release on every member"),
         (errors.PermissionDenied(), "permission denied"),
         (errors.UserNotFound(), "user name not found"),
         (StoreError("no such bucket"), "no such bucket"),
