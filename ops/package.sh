@@ -55,12 +55,12 @@ make_deb() {
     archive=$(release dist)
     root=build/deb
     rm -rf $root $packages/kvorum_*.deb
-    # Without /opt/kvorum, an upgrade from 0.3.0 would remove that directory, and so the mount of keep-files.
+    # The package owns the directory /opt/kvorum. That tells `install --uninstall` of a tarball to refuse.
     mkdir -p $root/DEBIAN $root/usr/lib/kvorum $root/opt/kvorum
     tar -xf "$archive" -C $root/usr/lib/kvorum --strip-components=1
     size=$(find $root -type f -printf '%s\n' | awk '{ kib += int(($1 + 1023) / 1024) } END { print kib }')
     install -m 755 ops/debian/* $root/DEBIAN
-    install -m 755 ops/installer/keep-files $root/DEBIAN/preinst
+    install -m 755 ops/installer/check-upgrade $root/DEBIAN/preinst
     install -m 644 $root/usr/lib/kvorum/release.json $root/DEBIAN
     cat > $root/DEBIAN/control << END
 Package: kvorum

@@ -31,8 +31,9 @@ _UNUSED = (
 _FILES = {
     "install": "ops/install",
     "share/kvorum/kvorum.toml": "ops/kvorum.toml",
-    "libexec/keep-files": "ops/installer/keep-files",
+    "libexec/check-upgrade": "ops/installer/check-upgrade",
     "libexec/restart": "ops/installer/restart",
+    f"{_LIBRARY}/old_members.py": "ops/installer/old_members.py",
     f"{_LIBRARY}/sitecustomize.py": "ops/release/programs/sitecustomize.py",
     f"{_LIBRARY}/certifi.py": "ops/release/programs/certifi.py",
 }
