@@ -42,8 +42,6 @@ _TLS_PORTS = {
 def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
     """Raise Refusal with all problems that prevent a deployment on the reachable hosts: an unsuitable system, a full
     disk, settings outside the configuration file, an unknown root password, or no way to install Prometheus."""
-    if numbers(inventory.package.version) < [0, 3]:  # it has neither `node --check` nor `can-stop`
-        raise Refusal(f"the playbook cannot install kvorum {inventory.package.version}: use dpkg on each host")
     problems = []
     for host in inventory.hosts:
         found = facts[host.alias]

@@ -55,13 +55,14 @@ class System:
 @dataclass(frozen=True)
 class Unit:
     """A systemd unit. `stale`: its files have changed since it started. `restarting`: it has exited, and systemd is
-    about to start it again."""
+    about to start it again. `release`: the version of kvorum that the member's process runs, or "" if there is none."""
 
     running: bool = False
     enabled: bool = False
     stale: bool = False
     exit_code: int = 0
     restarting: bool = False
+    release: str = ""
 
 
 @dataclass(frozen=True)
@@ -151,6 +152,7 @@ class Facts:
     """All that is observed on one host.
 
     Attributes:
+      version: the installed release, which need not be the one that runs.
       package: the checksum of the installed package, if the playbook has installed it completely.
       files: by path, the files of /etc/kvorum, those that the settings name, and those of the monitoring.
       denied: the member serves, but refuses the playbook's credentials.
@@ -160,6 +162,7 @@ class Facts:
       set_aside: the old data directory that the last recovery has renamed.
       idle_etcd_units: the units that would start etcd at the next boot.
       stray_wal: a wal-dir that has a log, although the host has no `data`.
+      has_old_layout: /opt/kvorum has a release up to 0.3.0, which the installer refuses to replace.
     """
 
     unreachable: str = ""
@@ -179,6 +182,7 @@ class Facts:
     etcd: Etcd | None = None
     idle_etcd_units: tuple[str, ...] = ()
     stray_wal: str = ""
+    has_old_layout: bool = False
 
     def unit(self, name: str = MEMBER_UNIT) -> Unit:
         return self.units.get(name, Unit())

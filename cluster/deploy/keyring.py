@@ -51,15 +51,6 @@ class Record:
 
 
 @dataclass(frozen=True)
-class Footprint:
-    """The most disk space that a backup's copies and its restored store take on a host, with compression and
-    without it."""
-
-    compressed_bytes: int
-    uncompressed_bytes: int
-
-
-@dataclass(frozen=True)
 class Source:
     """The description of a backup that has been read: a snapshot file, or one point of an archive.
 
@@ -85,9 +76,9 @@ class Source:
     keys: int | None = None
     etcd_members: dict[str, str] = field(default_factory=dict)
     is_final: bool = False
-    footprint: Footprint | None = field(default=None, compare=False)
-    """The disk space that a restore needs. Only the run that has read the backup knows it: it is not recorded, because
-    release 0.6.0 refuses unknown fields."""
+    footprint: int | None = field(default=None, compare=False)
+    """The most bytes that the backup's copies and its restored store take on a host. Only the run that has read the
+    backup knows it: it is not recorded, because release 0.6.0 refuses unknown fields."""
 
     @property
     def identity(self) -> str:

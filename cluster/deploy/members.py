@@ -248,11 +248,18 @@ def _revive(site: Site, machine: Machine) -> Step:
     """
     is_running = machine.facts.unit().running
     quorum = bool(site.view or machine.facts.alone or not site.keyring.record.cluster)
-    remedy = upgrades.way_back(site) if site.view or site.keyring.has_unfinished_restore else situations.way_back(site)
+    remedy = upgrades.way_back(site) if site.view or site.keyring.has_unfinished_restore else _ways_back(site, machine)
     if _reasons(site, machine):
         return replace(_restart(site, machine), quorum=quorum, remedy=remedy)
     says = f"{'wait for' if is_running else 'start'} {machine.name}"
     return Start(machine.alias, says, quorum, remedy=remedy if site.keyring.record.cluster else "")
+
+
+def _ways_back(site: Site, machine: Machine) -> str:
+    """The advice if a member of a cluster that does not serve fails to start. Its new package may be the cause."""
+    if site.is_current(machine):
+        return situations.way_back(site)
+    return f"{upgrades.way_back(site)}\n{situations.way_back(site)}"
 
 
 def _reasons(site: Site, machine: Machine) -> list[str]:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import re
 import shutil
 import subprocess
 import tarfile
 from itertools import islice
 from typing import Any
 
+from cluster.deploy import upgrades
 from cluster.deploy.inventory import Package
 from cluster.deploy.steps import Refusal
 
@@ -28,15 +28,9 @@ def inspect(path: str) -> Package:
         checksum = hashlib.file_digest(file, "sha256").hexdigest()
     try:
         release = _of_debian_package(path) if is_debian else _of_archive(path)
-        programs = ("dpkg", *release.get("programs", ())) if is_debian else ()
+        programs = ("dpkg",) if is_debian else ()
         return Package(
-            path,
-            checksum,
-            release["version"],
-            release["architecture"],
-            release["glibc"],
-            programs,
-            release.get("formats", {}),
+            path, checksum, release["version"], release["architecture"], release["glibc"], programs, release["formats"]
         )
     except (tarfile.TarError, EOFError, ValueError, KeyError) as error:
         raise Refusal(f"{path} is neither the archive of `make dist` nor the package of `make deb`") from error
@@ -57,12 +51,8 @@ def _of_debian_package(path: str) -> Any:
     def output(*arguments: str) -> str:
         return subprocess.run(["dpkg-deb", *arguments], capture_output=True, text=True, check=False).stdout
 
-    fields = output("--show", "--showformat=${Package} ${Version} ${Architecture} ${Depends}", path)
-    name, version, architecture, depends = fields.split(" ", 3)
+    name, version = output("--show", "--showformat=${Package} ${Version}", path).split(" ")
     if name != "kvorum":
         raise ValueError(name)
-    if description := output("--info", path, _DESCRIPTION):
-        return json.loads(description)
-    # Releases up to 0.3.0 use the host's Python.
-    programs = re.findall(r"python3\.[0-9]+", depends)
-    return {"version": version, "architecture": architecture, "glibc": "", "programs": programs}
+    upgrades.check_package(version)  # the oldest packages have no description
+    return json.loads(output("--info", path, _DESCRIPTION))

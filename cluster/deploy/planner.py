@@ -90,6 +90,7 @@ def plan(
         if not run.is_checked:
             etcd_move.check_undo(inventory, run, facts, keyring)
         return Plan(tuple(etcd_move.way_back(inventory, facts, keyring)), granted(run))
+    upgrades.check_releases(inventory, facts)
     checks.check_systems(inventory, facts)
     site = Site(recovery.without_guarded_agents(inventory, keyring), run, facts, keyring, now)
     copies.check(site)

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from cluster.deploy import checks, clients, commands, etcd_move, recovery, restoring, settings, survivor, upgrades
+from cluster.deploy import checks, clients, commands, etcd_move, recovery, restoring, settings, survivor
 from cluster.deploy.facts import PREPARED
 from cluster.deploy.inventory import CLIENTS_CA
 from cluster.deploy.keyring import PREPARATION, Source
@@ -130,10 +130,8 @@ def _needed_bytes(site: Site, machine: Machine) -> int:
     assert source
     room = ROOM * source.size
     if source.footprint and site.inventory.restore:  # a move restores a later state than the one that was measured
-        compresses = upgrades.restores_compressed(site.inventory.package, machine.settings.get("compatible-with"))
-        taken = source.footprint.compressed_bytes if compresses else source.footprint.uncompressed_bytes
         # The serving member raises NOSPACE if it lacks the space to rewrite its store.
-        room = min(room, taken + REWRITE_BYTES_MAX)
+        room = min(room, source.footprint + REWRITE_BYTES_MAX)
     return checks.FREE_BYTES_MIN + room
 
 
@@ -209,10 +207,7 @@ def _description(site: Site) -> Iterator[str]:
     else:
         assert source
         yield from _backup(site, source)
-    if upgrades.fences_holders(inventory.package):
-        yield "the revision jumps by 10^9. Watchers must list their keys again, and clients lose their leases and locks"
-    else:
-        yield f"with kvorum {inventory.package.version}, clients may not notice the loss of writes: restart them all"
+    yield "the revision jumps by 10^9. Watchers must list their keys again, and clients lose their leases and locks"
 
 
 def _present_data(site: Site) -> Iterator[str]:

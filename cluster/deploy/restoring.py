@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from cluster.deploy import members, settings, upgrades
+from cluster.deploy import members, settings
 from cluster.deploy.facts import AGENT_UNIT, PREPARED, RECOVERED, Unit
 from cluster.deploy.keyring import BACKUP_KEY, Recovery, options_of
 from cluster.deploy.site import Machine, Site
@@ -40,11 +40,8 @@ def planned(site: Site, wanted: Recovery) -> Recovery:
     if site.inventory.from_etcd:  # nothing is lost, so revisions continue
         wanted = replace(wanted, revision=source.revision)
     # The members get new IDs, from a new token. The cluster keeps its ID, because running clients and backup agents
-    # refuse another one. Release 0.3.0 can only derive the ID, so there the token stays.
-    if record.cluster and not upgrades.restores_the_id(site.inventory.package):
-        wanted = replace(wanted, token=record.id)
-    else:
-        wanted = replace(wanted, token=wanted.id, cluster=record.cluster)
+    # refuse another one.
+    wanted = replace(wanted, token=wanted.id, cluster=record.cluster)
     has_same_cluster = _cluster_of(prepared) == _cluster_of(wanted)
     # The old cluster may have written more since the hosts prepared. Their data is still usable if its first revision
     # is within half a BUMP of the one that would be chosen now.
@@ -152,7 +149,7 @@ def _flags(site: Site, recovery: Recovery) -> Iterator[str]:
     if recovery.revision > source.highest:  # writes are lost, and watchers and lock holders must notice that
         yield from (f"--bump-revision={recovery.revision - source.highest}", "--mark-compacted")
         # A restore that release 0.4.0 has begun has no time, and must be finished with its flags.
-        if upgrades.fences_holders(site.inventory.package) and recovery.time:
+        if recovery.time:
             yield "--new-lease-ids"
     if source.point:
         yield f"--to-point={source.point}"

@@ -462,7 +462,7 @@ def _contexts(inventory: Inventory, progress: Progress) -> dict[str, dict[str, A
             probes=clients.endpoints(keyring) if is_checking and inventory.restore else [],
             counts_keys=is_checking,
             recovery=keyring.recovery.id if inventory.recovery else "",
-            formats=upgrades.newest_formats(inventory.package.version, inventory.package.formats),
+            formats=inventory.package.formats,
         )
     if inventory.restore and inventory.restore.host:
         contexts[inventory.restore.host]["backup"] = inventory.restore.location

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from cluster.datadir.restore import store_size
 from cluster.deploy.inventory import Backup
-from cluster.deploy.keyring import Footprint, Source
+from cluster.deploy.keyring import Source
 from cluster.deploy.steps import Refusal
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.backup import choice, encryption, past, point, snapshot_file
@@ -121,7 +121,7 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
         )
     time = "" if backup.host else f"the file is from {point.show_time(os.path.getmtime(path))}"
     found = Source(path, database.size, revision, revision, time=time, checksum=checksum, has_checksum=has_checksum)
-    return replace(found, keys=keys, etcd_members=etcd_members, footprint=meter.footprint() if counts_keys else None)
+    return replace(found, keys=keys, etcd_members=etcd_members, footprint=meter.footprint if counts_keys else None)
 
 
 class _Meter:
@@ -129,21 +129,13 @@ class _Meter:
     that the snapshot and the later changes become."""
 
     def __init__(self, copied_bytes: int = 0) -> None:
-        self._compressed = copied_bytes
-        self._uncompressed = copied_bytes
+        self.footprint = copied_bytes
 
     def add(self, piece: Database | pb.Change) -> None:
         if isinstance(piece, Database):
-            upper = store_size.estimate(piece).upper
-            self._compressed += piece.size + upper.file_bytes
-            self._uncompressed += piece.size + store_size.most_without_compression(upper)
+            self.footprint += piece.size + store_size.estimate(piece).upper.file_bytes
         else:
-            most = store_size.most_for_change(piece)
-            self._compressed += most
-            self._uncompressed += most
-
-    def footprint(self) -> Footprint:
-        return Footprint(self._compressed, self._uncompressed)
+            self.footprint += store_size.most_for_change(piece)
 
 
 def _etcd_members(database: Database) -> dict[str, str]:
@@ -208,7 +200,7 @@ def _of_point(reading: Reading, path: str) -> Source:
     found = Source(
         path, size, reading.point.revision, highest, exact, point.show_time(reading.time), cluster=cluster, keys=keys
     )
-    return replace(found, footprint=meter.footprint())
+    return replace(found, footprint=meter.footprint)
 
 
 def _directory_bytes(path: str) -> int:

@@ -110,6 +110,6 @@ def steps(site: Site) -> Iterator[Step]:
         install=not site.is_current(survivor),
         former=survivor.data_directories,
         suffix=restoring.suffix(recovery),
-        bump=restoring.BUMP if upgrades.fences_holders(site.inventory.package) else 0,
+        bump=restoring.BUMP,
         mark=File(RECOVERED, recovery.id + "\n"),
     )

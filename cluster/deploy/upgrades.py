@@ -1,5 +1,5 @@
-"""What a change of package needs: a check that the new release reads the members' data, a snapshot beforehand, and
-advice on how to return to the former release.
+"""What a change of package needs: a check that the new release can follow the running ones and reads the members' data,
+a snapshot beforehand, and advice on how to return to the former release.
 
 `site` is what the playbook knows of the hosts. `site.holders` are the machines that count as present members, and a
 machine is *current* if it has the inventory's package. Pure.
@@ -11,41 +11,57 @@ import re
 from collections.abc import Iterator, Mapping
 
 from cluster.deploy import commands
-from cluster.deploy.facts import BACKUPS
-from cluster.deploy.inventory import Package
+from cluster.deploy.facts import BACKUPS, Facts
+from cluster.deploy.inventory import Inventory
 from cluster.deploy.run import SKIPPED
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal, Snapshot, Step
 
 Formats = Mapping[str, int]
 UNKNOWN_PACKAGE = "THE-FORMER-PACKAGE"
+OLDEST = "0.8.0"
+"""The oldest release that the playbook installs, and from which a rolling upgrade to a later one starts."""
 
 
 def numbers(version: str) -> list[int]:
     return [int(number) for number in re.findall(r"[0-9]+", version)[:3]]
 
 
-def newest_formats(version: str, declared: Formats) -> Formats:
-    """The versions of the newest on-disk formats that a release reads and writes: those that its package has
-    `declared`, or the known ones of releases up to 0.3.0, which declare none."""
-    return declared or {"directory": 1, "wal": 2, "store": 5 if numbers(version) < [0, 3] else 6}
+def _is_old(version: str) -> bool:
+    return bool(version) and numbers(version) < numbers(OLDEST)
 
 
-def restores_the_id(package: Package) -> bool:
-    """Whether the package has `kvorum snapshot restore --cluster-id`."""
-    return bool(package.formats)
+def check_package(version: str) -> None:
+    """Raise Refusal if the playbook cannot install the release `version`."""
+    if _is_old(version):
+        raise Refusal(
+            f"the playbook cannot install kvorum {version}, only {OLDEST} or later. To go back to it, stop all "
+            "members, and deploy it with the playbook of that release"
+        )
 
 
-def restores_compressed(package: Package, compatible_with: object) -> bool:
-    """Whether the package's restore compresses large values, given the value of the setting compatible-with."""
-    is_held_back = bool(compatible_with) and numbers(str(compatible_with)) < [0, 6]
-    return numbers(package.version) >= [0, 7] and not is_held_back
+def check_releases(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
+    """Raise Refusal if the package is too old, or if a host has or runs a release that the package cannot follow.
 
-
-def fences_holders(package: Package) -> bool:
-    """Whether the package can make clients notice a loss of writes after a recovery: by giving leases new IDs, and by
-    raising the revision of a member that continues alone."""
-    return numbers(package.version) >= [0, 5]
+    This also holds for a recovery, which installs the package before it stops the members.
+    """
+    check_package(inventory.package.version)
+    aliases = [host.alias for host in inventory.hosts]
+    if outdated := [alias for alias in aliases if facts[alias].has_old_layout]:
+        raise Refusal(
+            f"the playbook cannot replace kvorum 0.3.0 or earlier on {', '.join(outdated)}, even if the members are "
+            f"stopped. Upgrade to {OLDEST} first, with the playbook or the installer of that release, which keeps the "
+            "data and the settings"
+        )
+    releases = {alias: facts[alias].unit().release for alias in aliases}
+    old = [f"{alias} runs {release}" for alias, release in releases.items() if _is_old(release)]
+    if old and numbers(inventory.package.version)[:2] > numbers(OLDEST)[:2]:
+        raise Refusal(
+            f"{', '.join(old)}, but a rolling upgrade starts from {OLDEST}. Upgrade to {OLDEST} first:\n"
+            f"{commands.line(inventory, PACKAGE=f'THE-PACKAGE-OF-{OLDEST}')}\n"
+            f"or stop all members: save a snapshot, run `systemctl stop kvorum` on {', '.join(aliases)}, and run this "
+            "again"
+        )
 
 
 def check(site: Site) -> None:
@@ -53,7 +69,7 @@ def check(site: Site) -> None:
     playbook printed before a later upgrade."""
     _check_outdated_command(site)
     package = site.inventory.package
-    readable = newest_formats(package.version, package.formats)
+    readable = package.formats
     for machine in (machine for machine in site.holders if machine.facts.version and not site.is_current(machine)):
         for name, found in _formats(site, machine).items():
             if found > readable.get(name, 0):
@@ -90,11 +106,8 @@ def _formats(site: Site, machine: Machine) -> Formats:
     if facts.data and facts.data.formats:
         return facts.data.formats
     others = [other.facts for other in site.holders if other.serves and other.facts.version]
-    bounds = [
-        (observed.data and observed.data.formats) or newest_formats(observed.version, observed.formats)
-        for observed in (facts, *others)
-    ]
-    return {**bounds[0], "store": min(bound["store"] for bound in bounds)}
+    bounds = [(observed.data and observed.data.formats) or observed.formats for observed in (facts, *others)]
+    return {**bounds[0], "store": min(bound.get("store", 0) for bound in bounds)}
 
 
 def _last_snapshot(site: Site) -> str:
@@ -123,6 +136,11 @@ def way_back(site: Site) -> str:
     others = [machine.facts for machine in site.holders if machine.facts.version and not site.is_current(machine)]
     if not others and not any(machine.facts.snapshots for machine in site.machines):
         return ""
+    if others and _is_old(others[0].version):
+        return (
+            f"If the upgrade is the cause, go back to kvorum {others[0].version}: stop all members, and deploy it with "
+            "the playbook of that release"
+        )
     former = site.run.former_package or UNKNOWN_PACKAGE
     which = f"kvorum {others[0].version}, which the other members run" if others else "the former package"
     return f"If the upgrade is the cause, go back to {which}:\n{commands.line(site.inventory, PACKAGE=former)}"

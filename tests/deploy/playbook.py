@@ -15,12 +15,11 @@ from cluster.deploy import codec, etcd_move, rounds, steps
 from cluster.deploy.facts import Data, Etcd
 from cluster.deploy.inventory import Given
 from cluster.deploy.keyring import Keyring, Source
-from tests.deploy.world import PACKAGE, Interrupted, World
+from tests.deploy.world import Interrupted, World
 
 COMMAND = "make deploy INVENTORY=/hosts.yml"
 BUCKET, OTHER_BUCKET = "s3://backups/own", "s3://backups/other"
 MOVE = "FROM_ETCD=etcd:2379"
-CURRENT = replace(PACKAGE, version="0.5.0", formats={"directory": 1, "wal": 2, "store": 6})
 
 
 class Failed(Exception):
@@ -37,7 +36,6 @@ class Playbook(World):
 
     def __init__(self, members=3):
         super().__init__(members)
-        self.want(package=CURRENT)
         self.variables, self.questions, self.summary = {}, [], ""
         self.packages, self.etcd_members = {}, {}
         own = Source(BUCKET, 1000, 70, 70, "1:70:9:70", "noon", cluster="new", keys=12)

@@ -3,6 +3,7 @@
 import importlib
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -41,6 +42,17 @@ def test_a_refusal_counts_unless_the_log_is_intact(facts, tmp_path, is_intact):
 def test_a_damaged_record_counts_as_a_refusal(facts, tmp_path, content):
     (tmp_path / REFUSED).write_bytes(content)
     assert facts._is_refused(str(tmp_path))
+
+
+def test_the_running_release_is_that_of_the_members_process(facts, tmp_path):
+    (tmp_path / "libexec").mkdir()
+    (tmp_path / "release.json").write_text('{"version": "0.7.0"}')
+    program = shutil.copy(shutil.which("cat"), tmp_path / "libexec")
+    with subprocess.Popen([program], stdin=subprocess.PIPE) as process:
+        state = {"ActiveState": "active", "MainPID": str(process.pid)}
+        assert facts._unit(facts.MEMBER, state)["release"] == "0.7.0"
+    assert facts._unit(facts.MEMBER, state)["release"] == "", "the process has just ended"
+    assert facts._unit(facts.MEMBER, {"ActiveState": "inactive", "MainPID": "0"})["release"] == ""
 
 
 def test_only_the_old_snapshots_of_upgrades_expire(facts, tmp_path):

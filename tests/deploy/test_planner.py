@@ -22,7 +22,7 @@ pytestmark = pytest.mark.xdist_group("planner")
         ({"lacks": ("systemd",)}, "h2 lacks systemd"),
         ({"architecture": "arm64"}, "h2 is arm64"),
         ({"glibc": "2.17"}, "h2 has glibc 2.17, but the package needs 2.28"),
-        ({"programs": ("dpkg",)}, "h2 lacks python3.11, which this Debian package needs"),
+        ({"programs": ()}, "h2 lacks dpkg, which this Debian package needs"),
         ({"program_bytes": 1 << 20}, "h2 has 1 MiB free in /opt"),
         ({"busy_ports": (22, 2380)}, "h2: another program listens on port 2380;"),
         ({"free_bytes": 1 << 29}, "h2 has 0.5 GiB free"),
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.xdist_group("planner")
 )
 def test_an_unsuitable_host_is_refused(system, text):
     world = World()
-    world.want(package=replace(world.package, glibc="2.28", programs=("dpkg", "python3.11")))
+    world.want(package=replace(world.package, glibc="2.28", programs=("dpkg",)))
     world.change("h2", system=replace(world.facts["h2"].system, **system))
     refused(world, text)
 
@@ -205,7 +205,7 @@ def test_a_plain_cluster_is_taken_over_as_it_is():
             f'listen-native-url = "tcp://0.0.0.0:2381"\r\ninitial-cluster = "{members}"'
         )
         world._write(f"h{n}", [File(CONFIG, text)])
-        world.change(f"h{n}", version="0.2.0")
+        world.change(f"h{n}", version="0.8.0")
     for alias in texts:
         world._start(alias)
     world.want(hosts=(*world.inventory.hosts, Host("h4")))

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from cluster.deploy.restoring import BUMP
-from tests.deploy.playbook import BUCKET, CURRENT, MOVE, advised, pinned
-from tests.deploy.world import DAY, hosts
+from tests.deploy.playbook import BUCKET, MOVE, advised, pinned
+from tests.deploy.world import DAY, PACKAGE, hosts
 
 pytestmark = pytest.mark.xdist_group("planner")
 
@@ -15,7 +15,7 @@ def test_the_members_keep_serving_and_the_printed_command_only_switches(playbook
     members = playbook.running()
     playbook.deploy(f"RESTORE={BUCKET} AT='10m ago' PREPARE=yes")
     assert (playbook.running(), playbook.questions, playbook.recovery.id) == (members, [], "")
-    assert advised(playbook.summary) == f"RESTORE={BUCKET} AT='point 1:70:9:70' {pinned(CURRENT)}"
+    assert advised(playbook.summary) == f"RESTORE={BUCKET} AT='point 1:70:9:70' {pinned(PACKAGE)}"
     playbook.deploy(advised(playbook.summary), answer="hosts")
     assert (len(playbook.questions), playbook.counts["Prepare"], playbook.counts["Switch"]) == (1, 3, 3)
 
@@ -24,15 +24,15 @@ def test_the_printed_switch_does_not_undo_a_later_upgrade(playbook):
     playbook.deploy(f"RESTORE={BUCKET} PREPARE=yes")
     switch = advised(playbook.summary)
     playbook.deploy(switch)
-    playbook.packages[CURRENT.path] = CURRENT
-    playbook.want(package=replace(CURRENT, path="/second.tar.gz", checksum="second"))
+    playbook.packages[PACKAGE.path] = PACKAGE
+    playbook.want(package=replace(PACKAGE, path="/second.tar.gz", checksum="second"))
     playbook.deploy()
     playbook.refuses(switch, "have got another package")
-    playbook.refuses(f"CONFIRM=hosts {pinned(CURRENT)}", "have got another package")
+    playbook.refuses(f"CONFIRM=hosts {pinned(PACKAGE)}", "have got another package")
 
 
 def test_a_member_that_serves_does_not_get_the_new_package(playbook):
-    playbook.want(package=replace(CURRENT, checksum="second"))
+    playbook.want(package=replace(PACKAGE, checksum="second"))
     playbook.deploy("RESTORE=/a.db PREPARE=yes")
     assert {playbook.facts[alias].package for alias in playbook.aliases} == {"first"}
 
@@ -70,7 +70,7 @@ def test_the_advice_finishes_a_prepared_repetition(playbook):
     playbook.deploy("RESTORE=/a.db")
     playbook.refuses("RESTORE=/a.db PREPARE=yes", "without AGAIN=yes")
     playbook.deploy("RESTORE=/a.db PREPARE=yes AGAIN=yes")
-    assert advised(playbook.summary) == f"RESTORE=/a.db AT='sha256 /a.db' AGAIN=yes {pinned(CURRENT)}"
+    assert advised(playbook.summary) == f"RESTORE=/a.db AT='sha256 /a.db' AGAIN=yes {pinned(PACKAGE)}"
     playbook.deploy()
     playbook.deploy(advised("\n".join(playbook.notes)))
     assert len(playbook.restored) == 2

@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from cluster.deploy import steps
-from tests.deploy.playbook import CURRENT, Failed, advised, pinned
+from tests.deploy.playbook import Failed, advised, pinned
+from tests.deploy.world import PACKAGE
 
 pytestmark = pytest.mark.xdist_group("planner")
 
@@ -18,7 +19,7 @@ def build(playbook, tmp_path):
     def build(name):
         path = tmp_path / f"kvorum-{name}.tar.gz"
         path.write_text(name)
-        playbook.want(package=replace(CURRENT, path=str(path), checksum=checksum(name)))
+        playbook.want(package=replace(PACKAGE, path=str(path), checksum=checksum(name)))
         playbook.packages[str(path)] = playbook.package
         return path
 

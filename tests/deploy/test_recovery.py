@@ -39,7 +39,6 @@ def test_lost_hosts_are_restored_with_the_credentials_of_the_cluster(world):
 
 
 def test_a_complete_restore_is_repeated_only_on_request_and_at_higher_revisions(world):
-    world.want(package=replace(world.package, formats={"directory": 1, "wal": 2, "store": 6}))
     world.view = replace(world.view, revision=5000)
     world.change("h1", system=replace(world.facts["h1"].system, busy_ports=(2379,)))
     world.run(**SNAPSHOT)
@@ -216,28 +215,23 @@ def test_a_full_disk_is_named_at_once(world):
 
 def test_an_upgrade_begins_with_a_snapshot_and_goes_back_as_long_as_the_formats_allow(world):
     old = world.package
-    new = replace(old, checksum="second", version="0.5.0", formats={"directory": 1, "wal": 2, "store": 7})
+    new = replace(old, checksum="second", version="0.10.0", formats={"directory": 1, "wal": 2, "store": 8})
     world.want(package=new)
     world.run()
     assert "save a snapshot" in world.said[0]
     assert len(world.said) == 4
     world.want(package=old)
-    refused(world, "(?s)store on h1 has format 7.*RESTORE=h1:/var/lib/kvorum/backups/before-upgrade-second.db")
+    refused(world, "(?s)store on h1 has format 8.*RESTORE=h1:/var/lib/kvorum/backups/before-upgrade-second.db")
     moved_on = copy.deepcopy(world)
     assert moved_on.run(**SNAPSHOT) == ()
     moved_on.check_converged()
 
     world.change("h3", units={"kvorum.service": Unit(enabled=True, exit_code=64)})  # so the format has not risen
     for alias in ("h1", "h2"):
-        change_data(world, alias, formats={"directory": 1, "wal": 2, "store": 6})
+        change_data(world, alias, formats={"directory": 1, "wal": 2, "store": 7})
     world.run()
     assert restarts(world)[0] == "h3"
     world.check_converged()
-
-
-def test_a_release_from_before_the_playbook_is_refused(world):
-    world.want(package=replace(world.package, version="0.2.0", checksum="old"))
-    refused(world, "cannot install kvorum 0.2.0")
 
 
 def recover(founded, seed):

@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.deploy.restoring import BUMP
-from tests.deploy.playbook import CURRENT, advised, pinned
-from tests.deploy.world import change_data, lose
+from tests.deploy.playbook import advised, pinned
+from tests.deploy.world import PACKAGE, change_data, lose
 
 pytestmark = pytest.mark.xdist_group("planner")
 
@@ -13,7 +13,7 @@ def test_the_undo_restores_the_newest_data_that_was_set_aside(playbook):
     change_data(playbook, "h2", position=(3, 10))
     playbook.deploy("RESTORE=/a.db")
     first, undo = playbook.recovery, advised(playbook.summary)
-    assert undo == f"RESTORE=h2:/var/lib/kvorum/data.removed-20270115T080000Z-{first.id[:4]} {pinned(CURRENT)}"
+    assert undo == f"RESTORE=h2:/var/lib/kvorum/data.removed-20270115T080000Z-{first.id[:4]} {pinned(PACKAGE)}"
     playbook.deploy(undo)
     assert playbook.recovery.revision == first.revision + BUMP
     assert "--new-lease-ids" in playbook.prepared["h1"]

@@ -16,7 +16,7 @@ from cluster.deploy.run import Run
 from cluster.deploy.trust import anchor, is_pair, parsed
 
 DAY = 86400
-PACKAGE = Package("/kvorum.deb", "first", "0.3.0", "amd64")
+PACKAGE = Package("/kvorum.deb", "first", "0.9.0", "amd64", formats={"directory": 1, "wal": 2, "store": 7})
 
 
 class Interrupted(Exception):
@@ -25,7 +25,7 @@ class Interrupted(Exception):
 
 def blank(number):
     address = f"10.0.0.{number}"
-    more = {"free_bytes": 1 << 40, "glibc": "2.36", "programs": ("apt-get", "dpkg", "python3.11")}
+    more = {"free_bytes": 1 << 40, "glibc": "2.36", "programs": ("apt-get", "dpkg")}
     return Facts(system=System((), "amd64", (address,), {f"h{number}": (address,)}, **more))
 
 

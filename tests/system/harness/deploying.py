@@ -195,3 +195,13 @@ def offer_prometheus(machine):
 
     machine.copy(kept("prometheus-packages", "prometheus", download) / "repository", "/srv/repository")
     machine.write("/etc/apt/sources.list", "deb [trusted=yes] file:/srv/repository ./\n")
+
+
+def claim_release(machine, version):
+    """Restart the machine's member with its files changed, so that it claims to be the release `version`."""
+    machine.run(f"""cd /opt/kvorum/current
+        sed -i 's/"version": ".*"/"version": "{version}"/' release.json
+        cd lib/python*/site-packages/kvorum_server/kvorum
+        echo '__version__ = "{version}"' >> __init__.py
+        rm __pycache__/__init__.*
+        systemctl restart kvorum""")

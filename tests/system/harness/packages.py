@@ -1,4 +1,4 @@
-"""The packages of this clone and of the releases, which are built once."""
+"""The packages of this clone and of the newest release, which are built once."""
 
 import os
 import shutil
@@ -6,7 +6,7 @@ import subprocess
 from functools import cache
 from pathlib import Path
 
-from tests.releases.trees import NEWEST, PACKAGED
+from tests.releases.trees import NEWEST
 from tests.soak import inputs
 from tests.support.installs import kept
 from tests.system.harness.cluster import ROOT
@@ -32,16 +32,16 @@ def built(kind):
     return found
 
 
-def released_package(commit):
-    """The Debian package of a release, in build/packages/ of its clone."""
+def previous_package():
+    """The Debian package of the newest release, in build/packages/ of its clone."""
 
     def build(home):
         shutil.rmtree(home / "tree", ignore_errors=True)
         subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, home / "tree"], check=True)
-        subprocess.run(["git", "checkout", "--quiet", commit], cwd=home / "tree", check=True)
+        subprocess.run(["git", "checkout", "--quiet", NEWEST], cwd=home / "tree", check=True)
         _make_released("deb", home / "tree")
 
-    (found,) = kept(f"released-packages/{commit[:7]}", commit, build).glob("tree/build/packages/*.deb")
+    (found,) = kept(f"released-packages/{NEWEST[:7]}", NEWEST, build).glob("tree/build/packages/*.deb")
     return found
 
 
@@ -52,13 +52,13 @@ def _make_released(kind, tree):
 
 def previous_tarball():
     """That of the newest release, from which its Debian package was made."""
-    (found,) = released_package(NEWEST).parent.glob(FILES["dist"])
+    (found,) = previous_package().parent.glob(FILES["dist"])
     return found
 
 
 def previous_image():
     """That of the newest release."""
-    packages = released_package(NEWEST).parent
+    packages = previous_package().parent
 
     def build(home):
         _make_released("image", packages.parents[1])
@@ -68,9 +68,9 @@ def previous_image():
     return kept("previous-image", NEWEST, build) / "image.tar"
 
 
-def released_playbook(commit):
-    """The script behind `make deploy` of a release."""
-    ops = released_package(commit).parents[2] / "ops"
+def previous_playbook():
+    """The script behind `make deploy` of the newest release."""
+    ops = previous_package().parents[2] / "ops"
     subprocess.run([ops / "develop.sh", "deploy"], check=True)
     return ops / "deploy.sh"
 
@@ -78,5 +78,4 @@ def released_playbook(commit):
 def all_packages():
     for kind in FILES:
         built(kind)
-    for commit in PACKAGED:
-        released_package(commit)
+    previous_package()

@@ -10,11 +10,11 @@ import pytest
 
 import kvorum
 from cluster.certificates import issuing, reading
-from tests.releases.trees import BEFORE_ARCHIVE, BEFORE_FORMAT_6, NEWEST, VERSIONS
+from tests.releases.trees import NEWEST, VERSIONS
 from tests.system.harness.cluster import eventually
-from tests.system.harness.deploying import Operator, interrupt, offer_prometheus, restarted, writing
+from tests.system.harness.deploying import Operator, claim_release, interrupt, offer_prometheus, restarted, writing
 from tests.system.harness.machines import ADMIN, DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
-from tests.system.harness.packages import built, previous_tarball, released_package, released_playbook
+from tests.system.harness.packages import built, previous_package, previous_playbook, previous_tarball
 from tests.timing import HANG_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.machine]
@@ -28,7 +28,6 @@ def refuses_unsuitable_hosts(operator):
     first.run("systemd-run --unit=squatter python3 -m http.server 2379")
     assert "host1: another program listens on port 2379" in operator.deploy(fails=True)
     first.run("systemctl stop squatter")
-    assert "host3 lacks python3.11" in operator.deploy(fails=True, PACKAGE=str(released_package(BEFORE_ARCHIVE)))
     assert "start host3 as a founding member" in operator.deploy("--check")
     assert not operator.secrets.exists()
     assert first.attempt("test -e /opt/kvorum").returncode
@@ -233,7 +232,7 @@ def test_an_ini_inventory_with_the_operators_certificates(tmp_path):
 
 
 def set_up_by_hand(operator, package):
-    """As the manual of 0.2.0 does it, with CURVE, peer TLS and users. Returns a client of the user ada."""
+    """Without the playbook, but with CURVE, peer TLS and users. Returns a client of the user ada."""
     first, ca = operator.members[0], issuing.make_ca("members of kvorum", time.time())
     (operator.directory / "ca.key").write_bytes(ca.key)
     members = ",".join(f"n{n}=https://{one.address}:2380" for n, one in enumerate(operator.members, 1))
@@ -316,7 +315,7 @@ def grows(operator):
 def test_the_takeover_of_a_cluster_that_was_set_up_by_hand(tmp_path):
     with booted(4) as machines:
         operator = Operator(machines, tmp_path, built("dist"))
-        with writing(set_up_by_hand(operator, released_package(BEFORE_FORMAT_6))):
+        with writing(set_up_by_hand(operator, previous_package())):
             takes_over_and_upgrades(operator)
             grows(operator)
 
@@ -331,12 +330,11 @@ def goes_back_and_forth(operator):
 
 
 @pytest.mark.timeout(1200)
-def test_the_upgrade_of_a_cluster_that_0_3_0_has_deployed(tmp_path):
+def test_the_upgrade_of_a_cluster_that_the_previous_release_has_deployed(tmp_path):
     with booted(3) as machines:
-        operator = Operator(machines, tmp_path, released_package(BEFORE_ARCHIVE))
+        operator = Operator(machines, tmp_path, previous_package())
         operator.variables = {"kvorum_users": {"app": {"readwrite": "/app/"}}, "kvorum_backup_agent": {}}
-        operator.secrets = tmp_path / "hosts.secrets"
-        operator.deploy(script=released_playbook(BEFORE_ARCHIVE))
+        operator.deploy(script=previous_playbook())
         with writing(operator.client("app")):
             assert not restarted(operator.deploy())
             operator.package = built("dist")
@@ -348,8 +346,26 @@ def test_the_upgrade_of_a_cluster_that_0_3_0_has_deployed(tmp_path):
             eventually(lambda: machines[0].state("kvorum") == "active", what="the member is back")
         for machine in machines:
             assert kvorum.__version__ in machine.run("/usr/bin/kvorum version")
-            machine.run("systemctl start kvorum-backup; test ! -e /opt/kvorum.previous; test ! -e /opt/kvorum/lib")
-            assert machine.attempt("dpkg --status kvorum").returncode, "nothing is left that a purge would act on"
+            machine.run("systemctl start kvorum-backup")
             for unit in ("kvorum", "kvorum-continuous-backup"):
                 assert "/releases/" in machine.run(f"readlink /proc/{machine.pid(unit)}/exe")
         operator.check_healthy()
+
+
+def test_old_members_are_upgraded_only_when_all_are_stopped(tmp_path):
+    with booted(3) as machines:
+        operator = Operator(machines, tmp_path, previous_tarball())
+        operator.deploy()
+        machines[0].run("kvorumctl put k v")
+        claim_release(machines[2], "0.7.0")
+        operator.package = built("dist")
+        nodes = [machine.pid("kvorum") for machine in machines]
+        assert "host3 runs 0.7.0, but a rolling upgrade starts from 0.8.0" in operator.deploy(fails=True)
+        assert [machine.pid("kvorum") for machine in machines] == nodes
+        for machine in machines:
+            assert kvorum.__version__ not in machine.run("ls /opt/kvorum/releases")
+            machine.run("systemctl stop kvorum")
+        assert len(restarted(operator.deploy())) == 3
+        for machine in machines:
+            machine.await_release("kvorum", kvorum.__version__)
+            assert machine.run("kvorumctl get k") == "k\nv\n"

@@ -8,27 +8,31 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvorum
-from tests.releases.trees import BEFORE_ARCHIVE, NEWEST, PACKAGED
+from tests.releases.trees import NEWEST, VERSIONS
 from tests.system.harness.cluster import eventually
+from tests.system.harness.deploying import claim_release
 from tests.system.harness.machines import booted
-from tests.system.harness.packages import built, released_package
+from tests.system.harness.packages import built, previous_package
 
 pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 CONFIG, UPGRADE = "/etc/kvorum/kvorum.toml", "dpkg -i /var/tmp/kvorum.deb"
-SEEN_VERSION = """cd /proc/$(systemctl show -P MainPID kvorum)
-case $(readlink exe) in /opt/*) readlink exe; exit; esac
-grep ^__version__ root/opt/kvorum/lib/*/*/kvorum/__init__.py"""
+GO_BACK = "dpkg -i /var/tmp/old.deb"
+PREVIOUS = VERSIONS[NEWEST]
+SEEN_VERSION = "readlink /proc/$(systemctl show -P MainPID kvorum)/exe"
 
 
-def set_up(machines, release):
-    """Members of a release, whose native ports are on loopback, as by default."""
+def set_up(machines, settings=""):
+    """Members of the previous release. Their native ports are on loopback, as by default.
+
+    `settings` are further lines for their files, with {address} for the machine's.
+    """
     members = ",".join(f"{one.name}=http://{one.address}:2380" for one in machines)
     for one in machines:
-        one.copy(released_package(release), "/var/tmp/old.deb")
-        one.run("dpkg -i /var/tmp/old.deb; rm /var/tmp/old.deb")
+        one.copy(previous_package(), "/var/tmp/old.deb")
+        one.run(GO_BACK)
         own = f'name = "{one.name}"\nlisten-peer-urls = "http://{one.address}:2380"\n'
-        one.write(CONFIG, f'{own}initial-cluster = "{members}"\n')
+        one.write(CONFIG, f'{own}initial-cluster = "{members}"\n{settings.format(address=one.address)}')
         one.run("systemctl enable --now --no-block kvorum")
     package = built("deb")
     for one in machines:
@@ -43,10 +47,9 @@ def refused(machine, command, reason):
     return done.returncode
 
 
-@pytest.mark.parametrize("release", PACKAGED, ids=PACKAGED.get)
-def test_a_cluster_keeps_its_quorum(release):
+def test_a_cluster_keeps_its_quorum():
     with booted(3) as machines:
-        set_up(machines, release)
+        set_up(machines)
         first, second, third = machines
         first.run("kvorumctl put k v; kvorumctl user add root:secret; kvorumctl auth enable")
         settings, node = first.run(f"cat {CONFIG}"), first.pid("kvorum")
@@ -54,13 +57,13 @@ def test_a_cluster_keeps_its_quorum(release):
         third.run("systemctl stop kvorum")
         refused(first, UPGRADE, "the member was not restarted")
         assert first.pid("kvorum") == node
-        assert PACKAGED[release] in first.run(SEEN_VERSION), "it keeps its own files"
+        assert PREVIOUS in first.run(SEEN_VERSION), "it keeps its own files"
         first.run("test -e /run/kvorum/restart-needed; kvorumctl --user root:secret put k w")
         third.run(UPGRADE)
         assert third.state("kvorum") == "inactive", "a member that was stopped stays so"
         assert "down already" in third.run("kvorum can-stop")
         third.run("systemctl start kvorum")
-        first.run("dpkg --configure -a; test ! -e /run/kvorum/restart-needed; test ! -e /opt/kvorum.previous")
+        first.run("dpkg --configure -a; test ! -e /run/kvorum/restart-needed")
         assert kvorum.__version__ in first.run(SEEN_VERSION)
         assert first.run(f"cat {CONFIG}") == settings
         assert "can stop" in second.run(UPGRADE)
@@ -73,17 +76,42 @@ def test_a_cluster_keeps_its_quorum(release):
         assert "found 0 leases" in first.run("kvorumctl --user root:secret lease list")
         assert refused(first, "runuser -u nobody -- kvorum can-stop", "unknown") == 1
 
-        if release == NEWEST:
-            first.copy(released_package(release), "/var/tmp/old.deb")
-            for command, version in (("dpkg -i /var/tmp/old.deb", PACKAGED[release]), (UPGRADE, kvorum.__version__)):
-                first.run(command)
-                first.await_release("kvorum", version)
-                assert first.run("kvorumctl --user root:secret get k") == "k\nw\n"
+        previous = "/opt/kvorum/previous/install"
+        new = kvorum.__version__
+        for command, version in ((GO_BACK, PREVIOUS), (UPGRADE, new), (previous, PREVIOUS), (previous, new)):
+            first.run(command)
+            first.await_release("kvorum", version)
+            assert first.run("kvorumctl --user root:secret get k") == "k\nw\n"
+
+
+def test_old_members_are_upgraded_only_when_all_are_stopped():
+    with booted(3) as machines:
+        set_up(machines, 'listen-client-urls = "http://{address}:2379"\n')
+        first, second, third = machines
+        first.run("kvorumctl put k v")
+        claim_release(third, "0.7.0")
+
+        refused(third, UPGRADE, "this machine runs 0.7.0")
+        assert third.run("dpkg-query -Wf='${Version} ${Status}' kvorum") == f"{PREVIOUS} install ok installed"
+        refused(first, UPGRADE, "host3 runs 0.7.0, but a rolling upgrade starts from 0.8.0")
+        first.run(GO_BACK)
+        second.run("systemctl stop kvorum")
+        refused(second, UPGRADE, "host3 runs 0.7.0")
+        for one in machines:
+            assert kvorum.__version__ not in one.run("ls /opt/kvorum/releases")
+
+        for command in ("systemctl stop kvorum", UPGRADE, "systemctl start --no-block kvorum"):
+            for one in machines:
+                one.run(command)
+        for one in machines:
+            eventually(lambda one=one: one.state("kvorum") == "active", what="the member serves")
+            assert kvorum.__version__ in one.run(SEEN_VERSION)
+            assert one.run("kvorumctl get k") == "k\nv\n"
 
 
 def test_a_single_member_and_its_failures():
     with booted(1) as (machine,):
-        set_up([machine], BEFORE_ARCHIVE)
+        set_up([machine])
         machine.run("kvorumctl put k v")
         settings, node = machine.run(f"cat {CONFIG}"), machine.pid("kvorum")
 
@@ -94,7 +122,7 @@ def test_a_single_member_and_its_failures():
         refused(machine, UPGRADE, "refuses its settings")
         refused(machine, "KVORUM_RESTART=never dpkg --configure -a", "must be no or force")
         assert machine.pid("kvorum") == node
-        assert PACKAGED[BEFORE_ARCHIVE] in machine.run(SEEN_VERSION), "also after a second upgrade"
+        assert PREVIOUS in machine.run(SEEN_VERSION), "also after a second upgrade"
 
         machine.write(CONFIG, settings)
         machine.write("/etc/systemd/system/kvorum.service.d/a.conf", "[Service]\nEnvironment=KVORUM_NONSENSE=1\n")
@@ -103,14 +131,11 @@ def test_a_single_member_and_its_failures():
         machine.run("rm -r /etc/systemd/system/kvorum.service.d; dpkg --configure -a")
         assert machine.run("kvorumctl get k") == "k\nv\n"
 
-        machine.copy(released_package(BEFORE_ARCHIVE), "/var/tmp/old.deb")
-        refused(machine, "dpkg -i /var/tmp/old.deb", "does not serve after its restart")
-        assert PACKAGED[BEFORE_ARCHIVE] in machine.run("kvorum version")
-        assert "format 7" in machine.run("journalctl -u kvorum -n 20"), "the store's format closes the way back"
-        machine.run(UPGRADE)
-        assert kvorum.__version__ in machine.run(SEEN_VERSION)
-        assert machine.run("kvorumctl get k") == "k\nv\n"
+        machine.run("touch /opt/kvorum/pyvenv.cfg")
+        for command in (UPGRADE, "/opt/kvorum/current/install"):
+            refused(machine, command, "Install 0.8.0 first")
+        machine.run("rm /opt/kvorum/pyvenv.cfg")
 
-        machine.run(f"dpkg -r kvorum; test ! -e /opt/kvorum; test ! -e /opt/kvorum.previous; {UPGRADE}")
+        machine.run(f"dpkg -r kvorum; test ! -e /opt/kvorum; {UPGRADE}")
         assert machine.run(f"cat {CONFIG}") == settings
         machine.run(f"dpkg -P kvorum; test ! -e {CONFIG}; {UPGRADE}; cmp {CONFIG} /usr/share/kvorum/kvorum.toml")

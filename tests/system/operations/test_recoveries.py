@@ -12,12 +12,12 @@ import pytest
 import kvorum
 from kvorum import errors
 from tests.kvorum._shared.backup.fake_s3 import ACCESS_KEY, SECRET_KEY, FakeS3
-from tests.releases.trees import BEFORE_ARCHIVE
+from tests.releases.trees import NEWEST, VERSIONS
 from tests.support import etcds
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.deploying import Operator, interrupt, printed_options, restarted, undo_options, writing
 from tests.system.harness.machines import DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
-from tests.system.harness.packages import built, released_package
+from tests.system.harness.packages import built, previous_package
 from tests.timing import HANG_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.machine, pytest.mark.timeout(1800)]
@@ -284,7 +284,7 @@ def with_store_format(archive, number, directory):
 
 def test_a_failed_upgrade_and_a_full_disk(tmp_path):
     with booted(3) as machines:
-        former = released_package(BEFORE_ARCHIVE)
+        former = previous_package()
         operator = Operator(machines, tmp_path, former)
         operator.variables = dict(USERS)
         operator.deploy()
@@ -292,16 +292,17 @@ def test_a_failed_upgrade_and_a_full_disk(tmp_path):
             fill(client, "good")
             data, held = contents(client), credentials(operator)
         operator.package = built("dist")
-        only_the_former = "[Service]\nExecStartPre=/usr/bin/test -e /opt/kvorum/pyvenv.cfg\n"
+        version = VERSIONS[NEWEST]
+        only_the_former = f"[Service]\nExecStartPre=/usr/bin/grep -qF {version} /opt/kvorum/current/release.json\n"
         machines[1].write("/etc/systemd/system/kvorum.service.d/fault.conf", only_the_former)
         with writing(operator.client("app")):
             output = operator.deploy(fails=True)
-            assert re.search("the member keeps exiting.* go back to kvorum 0.3.0", output)
-            way_back = re.search(r"go back to kvorum 0.3.0.*? PACKAGE=(\S+@sha256:[0-9a-f]{64})", output)[1]
+            assert re.search(f"the member keeps exiting.* go back to kvorum {version}", output)
+            way_back = re.search(r"go back to kvorum .*? PACKAGE=(\S+@sha256:[0-9a-f]{64})", output)[1]
             (snapshot,) = re.findall(r"(host\d): save a snapshot as (\S+)", output)
             assert restarted(operator.deploy(PACKAGE=way_back))[0] == "host2"
             assert restarted(operator.deploy(PACKAGE="previous")) == []
-            assert all("0.3.0" in machine.run("kvorum version") for machine in machines)
+            assert all(version in machine.run("kvorum version") for machine in machines)
             machines[1].run("rm /etc/systemd/system/kvorum.service.d/fault.conf")
             operator.deploy()
             assert all(kvorum.__version__ in machine.run("kvorum version") for machine in machines)

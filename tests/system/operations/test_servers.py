@@ -14,13 +14,13 @@ import pytest
 
 import kvorum
 from native.prerequisites import PYTHON
-from tests.releases.trees import BEFORE_ARCHIVE, NEWEST, VERSIONS
+from tests.releases.trees import NEWEST, VERSIONS
 from tests.support import manual, pythons
 from tests.support.manual import commands, steps
 from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.deploying import writing
 from tests.system.harness.machines import DEBIAN_13, SUITES, Machine, booted
-from tests.system.harness.packages import built, previous_tarball, released_package
+from tests.system.harness.packages import built, previous_tarball
 
 pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
@@ -143,22 +143,6 @@ def goes_back_and_forth(machine: Machine) -> None:
     assert running() == release
     machine.run(f"{AS_ANOTHER_RELEASE}; {install}")
     assert older not in machine.run("ls /opt/kvorum/releases"), "it is neither the current nor the previous release"
-
-
-def test_the_archive_replaces_what_ops_install_of_0_3_0_made(package: Path) -> None:
-    tree = released_package(BEFORE_ARCHIVE).parents[2]
-    with booted(1) as (machine,):
-        machine.run("mkdir -p /var/tmp/old/build")
-        machine.copy(tree / "ops", "/var/tmp/old")
-        machine.copy(tree / "build/packages", "/var/tmp/old/build")
-        machine.run("/var/tmp/old/ops/install; systemctl enable --now kvorum; kvorumctl put greeting hello")
-        machine.copy(package, "/var/tmp/kvorum.tar.gz")
-        machine.run(*commands("Upgrade"))
-        machine.reboot()
-        eventually(lambda: machine.state("kvorum") == "active", what="the member is back")
-        assert "/releases/" in machine.run(f"readlink /proc/{machine.pid('kvorum')}/exe")
-        assert machine.run("/usr/local/bin/kvorumctl get greeting") == "greeting\nhello\n"
-        assert "The installer replaces this file" in machine.run("systemctl cat kvorum")
 
 
 def test_the_wheels_serve_without_a_compiler() -> None:

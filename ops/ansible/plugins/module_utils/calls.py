@@ -1,6 +1,6 @@
 """Calls to the member on this host, from JSON on standard input to JSON on standard output.
 
-This file runs as a program of its own, with the client library of the installed release, from 0.2.0 on.
+This file runs as a program of its own, with the client library of the installed release.
 """
 
 from __future__ import annotations

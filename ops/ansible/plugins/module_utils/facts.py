@@ -100,6 +100,7 @@ def _unit(name: str, state: dict[str, str]) -> Json:
         "enabled": state.get("UnitFileState") == "enabled",
         "stale": os.path.exists(_OUTDATED if name == MEMBER else f"{RUN}/{name}"),
         "exit_code": int(state.get("ExecMainStatus", 0)),
+        "release": packages.release_of(int(state.get("MainPID", 0))) if name == MEMBER else "",
     }
 
 

@@ -7,7 +7,6 @@ import glob
 import hashlib
 import json
 import os
-import re
 import shutil
 import tarfile
 import time
@@ -20,31 +19,41 @@ Json = dict[str, Any]
 _RECORD = "/var/lib/kvorum-deploy/package"
 """The checksums of the package that the playbook has installed, and of the description of its release."""
 _UNPACKED = "/opt/.kvorum-deploy"
+_OLD_LAYOUT = "/opt/kvorum/pyvenv.cfg"
 
 
 def installed() -> Json:
     """`package` is empty unless the playbook has installed the selected release completely."""
-    version, description = _selected()
-    formats = json.loads(_description() or "{}").get("formats", {})
+    description = _description(f"{BIN}/kvorum")
+    release = json.loads(description or "{}")
     package, _, recorded = (read(_RECORD) or "").strip().partition(" ")
-    return {"version": version, "package": package if version and recorded == description else "", "formats": formats}
+    return {
+        "version": release.get("version", ""),
+        "package": package if release and recorded == _checksum(description) else "",
+        "formats": release.get("formats", {}),
+        "has_old_layout": os.path.exists(_OLD_LAYOUT),
+    }
 
 
-def _description() -> str | None:
-    text: str | None = read(os.path.dirname(os.path.realpath(f"{BIN}/kvorum")) + "/../release.json")
-    return text
+def release_of(pid: int) -> str:
+    """The version of kvorum that a process runs, or "" if there is no such process of kvorum."""
+    program = f"/proc/{pid}/exe"
+    try:
+        if os.readlink(program).startswith("/usr/bin/python3"):  # later releases have their own Python
+            return "0.3.0 or earlier"
+        return str(json.loads(_description(program) or "{}").get("version", ""))
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
 
 
-def _selected() -> tuple[str, str]:
-    """The version, and a checksum that changes when another release is installed by hand."""
-    text = _description()
-    if text:
-        version = json.loads(text)["version"]
-    else:  # releases up to 0.3.0
-        state, _, version = attempt("dpkg-query", "-Wf=${db:Status-Status} ${Version}", "kvorum").stdout.partition(" ")
-        version = version if os.path.exists(f"{BIN}/kvorum") else ""
-        text = read("/var/lib/dpkg/info/kvorum.md5sums") if state == "installed" else ""
-    return version, hashlib.sha256((text or "").encode()).hexdigest()
+def _description(program: str) -> str:
+    """The content of release.json in the release to which `program` belongs, or ""."""
+    return read(os.path.dirname(os.path.realpath(program)) + "/../release.json") or ""
+
+
+def _checksum(description: str) -> str:
+    """It changes when another release is installed by hand."""
+    return hashlib.sha256(description.encode()).hexdigest()
 
 
 class Unpacked:
@@ -63,11 +72,6 @@ class Unpacked:
             tree = f"{_UNPACKED}/usr/lib/kvorum"
             self._command = ["dpkg", "--force-confold", "--install", self._path]
         self.program = [f"{tree}/bin/kvorum"]
-        if not os.path.isdir(tree):  # releases up to 0.3.0 use the host's Python and libraries
-            self.program = [f"{_UNPACKED}{BIN}/python", "-I", f"{_UNPACKED}{BIN}/kvorum"]
-            names = re.findall(r"(?:^|,)\s*([^\s,|(]+)", run("dpkg-deb", "--field", self._path, "Depends"))
-            if missing := [name for name in names if not _is_installed(name)]:
-                install_from_debian(missing, request["wait_seconds"])
 
     def install(self) -> None:
         """The record is removed first and written last, so an interrupted installation is repeated."""
@@ -77,7 +81,8 @@ class Unpacked:
             if "lock" not in done.stderr or time.monotonic() > deadline:  # unattended upgrades hold dpkg's lock
                 raise Failure(f"the installation has failed: {done.stderr[-2000:].strip()}")
             time.sleep(1)
-        write(_RECORD, f"{self._request['checksum']} {_selected()[1]}\n")
+        description = _description(f"{BIN}/kvorum")
+        write(_RECORD, f"{self._request['checksum']} {_checksum(description)}\n")
 
 
 @contextlib.contextmanager
@@ -91,10 +96,6 @@ def unpacked(request: Json) -> Iterator[Unpacked]:
         raise Failure(f"the archive is damaged: {error}") from error
     finally:
         shutil.rmtree(_UNPACKED, ignore_errors=True)
-
-
-def _is_installed(package: str) -> bool:
-    return "installed" in str(attempt("dpkg-query", "-Wf=${db:Status-Status} ", package).stdout).split()
 
 
 def install_from_debian(packages: Sequence[str], wait_seconds: int) -> None:
