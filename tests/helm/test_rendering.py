@@ -137,10 +137,9 @@ def test_each_hook_checks_the_values_that_apply_to_its_event(helm: Helm) -> None
     assert options("post-install") == options("post-upgrade") == options("post-rollback") | restore
 
 
-@pytest.mark.parametrize(("tag", "is_probed"), [("0.9.0", True), ("0.10.0", True), ("0.5.0@sha256:ab", False)])
-def test_the_agent_is_probed_if_its_image_can_respond(helm: Helm, tag: str, is_probed: bool) -> None:
-    (agent,) = pod_of(helm.render(EVERYTHING | {"image": {"tag": tag}}), "Deployment")["spec"]["containers"]
-    assert ("readinessProbe" in agent) == is_probed
+def test_the_agent_is_probed(helm: Helm) -> None:
+    (agent,) = pod_of(helm.render(EVERYTHING), "Deployment")["spec"]["containers"]
+    assert agent["readinessProbe"]["httpGet"] == {"path": "/readyz", "port": "metrics"}
 
 
 def test_only_the_named_pod_forces_a_new_cluster_and_none_restarts(helm: Helm, tmp_path: Path) -> None:

@@ -40,12 +40,10 @@ spec:
           {{- end }}
           ports:
             - {name: metrics, containerPort: 2390}
-          {{- if not (regexMatch "^v?0\\.[0-5]\\." (.Values.image.tag | default "")) }}{{/* those have no /readyz */}}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
-          {{- end }}
           resources: {{ .Values.resources | default dict | toJson }}
           volumeMounts:
             {{- include "kvorum.clientMounts" . | nindent 12 }}
