@@ -77,7 +77,6 @@ BACKUP_EXTRAS = {"age": ["pyrage>=1.2.3"], "s3": ["boto3>=1.36"]}
 EXTRAS = {
     **BACKUP_EXTRAS,
     "compile": tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["build-system"]["requires"],
-    "dashboards": [],  # earlier releases have this extra; the preview needs no Python package
     "deploy": ["ansible-core>=2.19"],
     "fuzz": ["atheris>=3.0"],
     "integration": ["ansible-lint>=26.11", "playwright>=1.50"],
