@@ -8,8 +8,6 @@ key would become another key; and it takes five times as long for a large respon
 3.5's gateway (Go), for the mistakes that have a fixed text there.
 
 Pure. The cost is linear in the number of bytes, even if they arrive one by one.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -24,8 +22,6 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from kvorum.etcd_pb2 import KeyValue
-
-__all__: list[str] = []
 
 DEPTH_MAX = 100
 """The maximum nesting depth of messages in a request."""
@@ -151,14 +147,6 @@ def filling(message: Message, text: bytes) -> Iterator[None]:
             raise BadJson(f"json: {error}") from None
         if value is not None:
             yield from _fill(message, value, DEPTH_MAX)
-
-
-def message_from(value: Any, kind: type[Message]) -> Message:
-    """Convert a decoded JSON object of any size into a message. Raises BadJson."""
-    message = kind()
-    for _ in _fill(message, value, DEPTH_MAX):
-        pass
-    return message
 
 
 def _constant(name: str) -> NoReturn:

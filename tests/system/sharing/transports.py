@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from typing import NamedTuple, Protocol
 
 import grpc
+from google.protobuf.json_format import ParseDict
 from google.protobuf.message import Message
 
 from cluster.gateway.http import json_codec
@@ -261,7 +262,7 @@ class Json:
         value = json.loads(text)
         if "error" in value or "code" in value:
             raise Failed(f"{method.name}: {value}")
-        return json_codec.message_from(value.get("result", value), wire.METHODS[method].response)
+        return ParseDict(value.get("result", value), wire.METHODS[method].response())
 
     async def _stream(self, method, request):
         begun = []
