@@ -1,1 +1,1 @@
-"""Small libraries that the client, the tools and the server share. Private (docs/reference/python.md)."""
+"""Small libraries that both the server and the client's side, the library or kvorumctl, use."""

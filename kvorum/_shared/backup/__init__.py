@@ -2,7 +2,4 @@
 (docs/operate/backup.md).
 
 This package reads and writes archives for kvorum.ctl.backup.agent, undo and restore, and never contacts a cluster.
-Private (docs/reference/python.md).
 """
-
-__all__: list[str] = []

@@ -1,1 +1,1 @@
-"""The commands auth, user and role."""
+"""Access control: the commands auth, user and role."""

@@ -7,7 +7,5 @@ an open page again about once a second, and replaces its element `#live`. So the
 tabs, and not on the rate of writes. Reads whose cost depends on the data go through `throttle`.
 Deletions and undos share the page of `review`.
 
-It needs the extra `ui`. Private (docs/reference/python.md).
+It needs the extra `ui`.
 """
-
-__all__: list[str] = []

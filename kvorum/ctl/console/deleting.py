@@ -5,8 +5,6 @@ conflicts are skipped or the range is too large to compare, it is applied like a
 and every transaction has its comparisons, so neither a crash nor a repetition deletes another key.
 
 The methods that return `Steps` are generators: they yield each request, and are sent its response.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -23,8 +21,6 @@ from kvorum.undo.reading import Stream, newest
 from kvorum.undo.results import Conflict, UndoError
 from kvorum.undo.selection import Selection
 from kvorum.wire import Method
-
-__all__: list[str] = []
 
 
 class DeletionPlan(Plan):

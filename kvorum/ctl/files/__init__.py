@@ -1,8 +1,6 @@
-"""Keys as files: the formats of `kvorumctl export` and `import` (docs/develop/files.md).
+"""Keys as JSON or YAML files: the commands export and import (docs/develop/files.md).
 
     keys ──▶ writing ──▶ JSON or YAML ──▶ json_tree, yaml_tree ──▶ tree ──▶ reading, dumps ──▶ keys
 
-The plan of an import is in kvorum.ctl.files.importing. Private (docs/reference/python.md).
+`importing` plans an import, and `plan_checks` refuses a plan that suggests a mistake.
 """
-
-__all__: list[str] = []

@@ -6,8 +6,6 @@ again, and so writes what is still missing.
 A *plan* has a *row* for each key, with the action to take on it. The rows are kept in the *plan file* (`_file`),
 whereas "the file" is the imported one. A function that returns `Steps` is a generator that yields requests and receives
 their responses (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -30,8 +28,6 @@ from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, Row
 from kvorum.undo.reading import LOOKUP_KEYS, Merge, Pages, Stream, look_up, newest
 from kvorum.undo.results import Difference, UndoError, name
 from kvorum.undo.selection import Selection
-
-__all__: list[str] = []
 
 _PAGE_KEYS = 1000
 

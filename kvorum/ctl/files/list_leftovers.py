@@ -4,8 +4,6 @@ An import writes a file's values as keys. With a *prune*, it also deletes the ot
 
 An element of a list is stored under its position, as in hosts/0/port. If the file drops an element, the following ones
 move up. Without a prune, each then inherits the stored fields that only the former element at its position had.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -20,8 +18,6 @@ from kvorum._client.steps import Steps
 from kvorum.core import api
 from kvorum.ctl.files.importing import Wanted
 from kvorum.undo.reading import LOOKUP_KEYS, Stream, look_up
-
-__all__: list[str] = []
 
 Range = tuple[bytes, bytes]
 _OTHER_KEYS_MAX = 1000  # reading so many keys in vain costs about as much as the requests that avoid it

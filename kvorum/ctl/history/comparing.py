@@ -2,8 +2,6 @@
 
 A function that returns `Steps` is a generator. It yields each request, and the client that runs it sends back the
 response or throws the error into it (kvorum._client.steps).
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -18,8 +16,6 @@ from kvorum.undo import backups, moments
 from kvorum.undo.backups import Backup
 from kvorum.undo.reading import Pages, Stream, newest
 from kvorum.undo.selection import Selection
-
-__all__: list[str] = []
 
 
 class Side:

@@ -8,8 +8,6 @@ Every release assumes that no unwritten row precedes a pending transaction. So i
 it is forgotten. Should it still arrive, its keys also count as changed by somebody else.
 
 A plan has a *row* for each key. Its *pending* transaction is one that was sent, but whose outcome is unknown.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -21,8 +19,6 @@ from kvorum.undo import batches
 from kvorum.undo.applying import Applier, Guarded
 from kvorum.undo.plan_file import WRITTEN, PlanFile, Row
 from kvorum.undo.revisions import Revisions
-
-__all__: list[str] = []
 
 
 def reopen(unfinished: PlanFile, revert: PlanFile, reverted: Revisions) -> Steps[int]:

@@ -2,8 +2,6 @@
 
 Only a watch can read them, and it goes forward. So windows of revisions are replayed from the newest to the oldest.
 They grow while they have few changes, and only their newest revisions are kept if they have too many.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -20,8 +18,6 @@ from kvorum._client.steps import run
 from kvorum.core import changes
 from kvorum.core.browse import Version, version_of
 from kvorum.undo.reading import newest
-
-__all__: list[str] = []
 
 FIRST_WINDOW = 128
 KEPT_BYTES = 8 << 20

@@ -1,1 +1,1 @@
-"""The commands for keys: put, get, del, txn, compaction, watch, edit, ls, du and grep."""
+"""Reading, writing and searching keys: the commands put, get, del, txn, compaction, watch, edit, ls, du and grep."""

@@ -1,1 +1,1 @@
-"""The commands lease, lock and elect."""
+"""Leases, and what is held with one: the commands lease, lock and elect."""

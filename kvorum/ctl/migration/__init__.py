@@ -1,4 +1,5 @@
-"""Copies the keys and leases of an etcd cluster, for `kvorumctl migrate` and `make-mirror`. Private
-(docs/reference/python.md)."""
+"""Copying keys between clusters: the commands migrate and make-mirror.
 
-__all__: list[str] = []
+migrate copies keys and leases from or to etcd, and can be resumed (docs/install/from-etcd.md). make-mirror is etcdctl's
+command, and is all in `mirror`.
+"""

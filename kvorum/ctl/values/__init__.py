@@ -1,1 +1,4 @@
-"""Values for people to read: `view` turns one value into text, and `difference` shows how two values differ."""
+"""Values for people to read: `view` turns one into text, `difference` compares two, and `pattern` searches one.
+
+It has no commands.
+"""
