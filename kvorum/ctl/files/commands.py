@@ -15,6 +15,7 @@ from kvorum._shared.printable import printable
 from kvorum.ctl.base import advice, plans
 from kvorum.ctl.base.errors import Exit, Failure, note, warn
 from kvorum.ctl.base.key_selection import SelectingCommand, prefix_words, selection
+from kvorum.ctl.base.mistaken_prefix import refuse_neighbours
 from kvorum.ctl.base.moments import Moment, RevisionOrTime, revision_of
 from kvorum.ctl.base.options import Command, Settings, is_given, with_settings
 from kvorum.ctl.base.parameter_types import Bytes
@@ -233,7 +234,7 @@ def _refuse_mistakes(plan: ImportPlan, wanted: Wanted, lists: set[bytes], *, who
     """Raise Failure if the plan needs --force. `lists` has the key prefix of each of the file's lists."""
     has_own_slash = wanted.start.startswith(wanted.prefix + b"/")  # as after `export --prefix staging`
     further_step = ", and remove the slash from the start of the file's keys" if has_own_slash else ""
-    plan_checks.refuse_neighbours(plan, Selection(wanted.prefix), further_step=further_step)
+    refuse_neighbours(plan, Selection(wanted.prefix), further_step=further_step)
     if wanted.prune:
         plan_checks.refuse_total_prune(plan, wanted)
     else:

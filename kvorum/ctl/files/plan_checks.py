@@ -1,4 +1,4 @@
-"""Refuses a plan of import or undo that suggests a mistaken prefix or file. --force omits these checks.
+"""Refuses the plan of an import that suggests a mistaken prefix or file. --force omits these checks.
 
 They run before the plan is shown, also in a dry run, which therefore predicts the real one.
 """
@@ -6,42 +6,19 @@ They run before the plan is shown, also in a dry run, which therefore predicts t
 from __future__ import annotations
 
 from kvorum._client.steps import run
-from kvorum.ctl.base import advice, plans
-from kvorum.ctl.base.errors import Exit, Failure
-from kvorum.ctl.base.key_selection import prefix_words
+from kvorum.ctl.base import plans
+from kvorum.ctl.base.mistaken_prefix import refusal
 from kvorum.ctl.base.plans import key_count
 from kvorum.ctl.files import list_leftovers
 from kvorum.ctl.files.importing import ImportPlan, Wanted
-from kvorum.undo import Plan
 from kvorum.undo.results import name
-from kvorum.undo.selection import Selection
-
-
-def refuse_neighbours(plan: Plan, keys: Selection, *, further_step: str = "") -> None:
-    """Raise Failure if a prefix such as prod makes the plan write keys outside prod/, such as products/1.
-
-    `further_step` continues the sentence that tells the user to add the slash.
-    """
-    neighbours = keys.neighbours(plan._unwritten_keys())
-    first = next(neighbours, None)
-    if first is None:
-        return
-    count = 1 + sum(1 for _ in neighbours)
-    folder = keys.key + b"/"
-    option = " ".join(map(advice.quoted, prefix_words(folder)))
-    raise _refusal(
-        f"the prefix {name(keys.key)} does not end with a separator, so the plan would change {key_count(count)} "
-        f"outside {name(folder)}, such as {name(first)}.",
-        f"End the prefix with its separator, as in {option}{further_step}.",
-        "To change those keys too, add --force.",
-    )
 
 
 def refuse_total_prune(plan: ImportPlan, wanted: Wanted) -> None:
     """Raise Failure if an import would delete keys, and the file has none of the present ones."""
     counts = plan.counts
     if "delete" in counts and _matches_nothing(plan, wanted):
-        raise _refusal(
+        raise refusal(
             f"the file has none of the present keys. The import would delete {key_count(counts['delete'])}, such as "
             f"{name(next(plan.pruned_keys()))}, and create keys such as {name(wanted.start)}.",
             "Check the prefix, and that the file is not an error response. If both are right, add --force.",
@@ -66,13 +43,9 @@ def refuse_mixed_lists(plan: ImportPlan, wanted: Wanted, lists: set[bytes], *, w
         options = "--prune --force" if _matches_nothing(plan, wanted) else "--prune"
         lines.append(f"To delete them and every other key of the prefix that the file lacks, add {options}.")
     lines.append("To delete only these keys, use `del` before the import. To keep them, add --force.")
-    raise _refusal(*lines)
+    raise refusal(*lines)
 
 
 def _matches_nothing(plan: ImportPlan, wanted: Wanted) -> bool:
     """Whether none of the file's keys exists."""
     return plan.counts.get("create", 0) == len(wanted.values)
-
-
-def _refusal(*lines: str) -> Failure:
-    return Failure(Exit.BAD_ARGS, "nothing was changed: " + "\n".join(lines))

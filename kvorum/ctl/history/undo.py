@@ -20,11 +20,11 @@ from kvorum._shared.cli.interruption import begin_clean_up
 from kvorum.ctl.base import advice, plans
 from kvorum.ctl.base.errors import Exit, Failure, warn
 from kvorum.ctl.base.key_selection import SelectingCommand, key_argument, prefix_option, prefix_words, selection
+from kvorum.ctl.base.mistaken_prefix import refuse_neighbours
 from kvorum.ctl.base.moments import Moment, RevisionOrTime, announce
 from kvorum.ctl.base.options import Settings, with_settings
 from kvorum.ctl.base.parameter_types import Revision
 from kvorum.ctl.base.plans import Output, key_count, lease_name
-from kvorum.ctl.files import plan_checks
 from kvorum.ctl.history import archives, saved_plans
 from kvorum.ctl.history.comparing import Side
 from kvorum.ctl.values.difference import LINE_BYTES
@@ -233,7 +233,7 @@ def undo(
             if plan._selects_nothing:
                 raise _nothing_selected(out, keys, reverted, plan.revision)
             if not force:
-                plan_checks.refuse_neighbours(plan, keys)
+                refuse_neighbours(plan, keys)
             _print_plan(out, plan, keys, reverted, whole=dry_run, with_values=with_values)
             if not any(plan.counts.values()):
                 _mention_prefix(out, keys)
