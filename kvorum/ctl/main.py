@@ -56,8 +56,8 @@ _SECTIONS = {
     },
     "Leases and locks": {
         "lease": "leases.commands:lease",
-        "lock": "leases.commands:lock",
-        "elect": "leases.commands:elect",
+        "lock": "leases.locking:lock",
+        "elect": "leases.locking:elect",
     },
     "Cluster": {
         "ui": "console.ui:ui",
