@@ -14,6 +14,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from random import SystemRandom
 
+from kvorum._shared import host_port
+
 NEXT_ADDRESS_SECONDS = 0.25
 """How long gRPC and HTTP wait for a response before they dial the next address too (RFC 8305)."""
 LAST_RESORT_SECONDS = 1.0
@@ -46,7 +48,7 @@ def has_name(address: str) -> bool:
     if not address.startswith("tcp://"):
         return False
     try:
-        ipaddress.ip_address(address[6:].rpartition(":")[0].strip("[]"))
+        ipaddress.ip_address(host_port.split(address).host)
     except ValueError:
         return True
     return False
@@ -63,13 +65,12 @@ def addresses_of(host: str, port: int) -> list[str]:
 
 def at_address(endpoint: str, address: str) -> str:
     """A "tcp://" endpoint with this IP address in place of its host."""
-    host = f"[{address}]" if ":" in address else address
-    return f"tcp://{host}:{endpoint.rpartition(':')[2]}"
+    return f"tcp://{host_port.join(address, host_port.split(endpoint).port)}"
 
 
 def resolve(endpoint: str) -> list[str]:
     """The endpoint with each IP address of its host name, IPv4 first. Blocking. Raises NotFound."""
-    host, _, port = endpoint[6:].rpartition(":")
+    host, port = host_port.split(endpoint)
     try:
         addresses = addresses_of(host, int(port))
     except (OSError, ValueError) as error:

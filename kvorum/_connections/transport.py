@@ -194,21 +194,29 @@ class Transport[C: AnyConnection]:
         """
         return False
 
+    # The following methods take the events of a connection. CallTransport passes them to the connection's route.
+
+    def _open(self, connection: C, now: float) -> None:
+        self._dial(connection, connection.endpoint, self._keys.current(), now)
+
+    def _opened(self, connection: C, now: float) -> None:
+        """React to a new socket."""
+
+    def _not_opened(self, connection: C, now: float, reason: str) -> None:
+        self._channel.lost(connection, now, reason)
+
+    def _connected(self, connection: C, now: float) -> None:
+        self._channel.connected(connection, now)
+
     def _received(self, connection: C, socket: AnySocket, batch: bytes, now: float) -> None:
         self._channel.received(connection, batch, now)
 
+    def _ended(self, connection: C, now: float, reason: str, *, foreign: bool) -> None:
+        """Handle the end of the socket. `foreign` means that the other end has closed it in the handshake."""
+        self._channel.lost(connection, now, reason)
+
     def _forget(self, connection: C) -> None:
         """Release what a subclass keeps for a connection that is closed."""
-
-    def _ended(self, connection: C, now: float, reason: str, *, foreign: bool) -> None:
-        """Tell the channel that the connection's socket has ended. A subclass may go on with the dial instead.
-
-        `foreign` means that the other end has closed it in the handshake, and so may speak another protocol.
-        """
-        self._lost(connection, now, reason)
-
-    def _lost(self, connection: C, now: float, reason: str) -> None:
-        self._channel.lost(connection, now, reason)
 
     def wait(self, now: float) -> float:
         """Seconds until pump() is due if no file descriptor becomes readable. May be infinite."""
@@ -255,7 +263,7 @@ class Transport[C: AnyConnection]:
             was_up = socket.up
             socket.read_monitor()
             if socket.up and not was_up:
-                self._channel.connected(connection, now)
+                self._connected(connection, now)
                 received = True
             if socket.reason:  # what arrived before the end still counts
                 while (batch := socket.receive()) is not None:
@@ -277,21 +285,22 @@ class Transport[C: AnyConnection]:
         channel = self._channel
         while channel.closing:
             connection = channel.closing.pop()
-            socket = self._sockets.pop(connection, None)
-            if socket is not None:
-                self._close_socket(socket)
-            self._forget_name(connection)
+            self._release(connection)
             self._forget(connection)
         while channel.opening:
             connection = channel.opening.pop()
             if connection is channel.current:  # the channel may have given it up already
-                self._open(connection, connection.endpoint, now)
+                self._open(connection, now)
 
-    def _open(self, connection: C, address: str, now: float) -> None:
-        self._dial(connection, address, self._keys.current(), now)
+    def _release(self, connection: C) -> None:
+        """Close the connection's socket, or stop waiting for the addresses of its host name."""
+        socket = self._sockets.pop(connection, None)
+        if socket is not None:
+            self._close_socket(socket)
+        self._forget_name(connection)
 
     def _dial(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
-        self._forget_name(connection)
+        """Open a socket to `address`. For a host name, try each of its addresses until a server responds."""
         if has_name(address):
             self._channel.dialing(connection, address, now)
             lookup = self._resolver.start(address)
@@ -309,7 +318,7 @@ class Transport[C: AnyConnection]:
             try:
                 dial.untried.extend(self._resolver.take(dial.name))
             except NotFound as failure:
-                self._lost(connection, now, str(failure))
+                self._not_opened(connection, now, str(failure))
             else:
                 self._resolved[connection] = dial
                 self._dial_next(connection, dial, now)
@@ -326,12 +335,12 @@ class Transport[C: AnyConnection]:
 
     def _connect(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
         if isinstance(address, ClientUrl) and has_green_threads():
-            self._lost(connection, now, NO_GREEN_GRPC)
+            self._not_opened(connection, now, NO_GREEN_GRPC)
             return
         try:
             socket = _socket(address, curve, self._resolver)
         except zmq.ZMQError as error:
-            self._lost(connection, now, str(error))
+            self._not_opened(connection, now, str(error))
             return
         self._channel.dialing(connection, address, now)
         self._sockets[connection] = socket
@@ -341,6 +350,7 @@ class Transport[C: AnyConnection]:
         for fd in socket.fds:
             self._by_fd[fd] = socket
             self._watch(fd)
+        self._opened(connection, now)
 
     def _close_socket(self, socket: AnySocket) -> None:
         for fd in socket.fds:

@@ -20,8 +20,8 @@ from typing import IO, TYPE_CHECKING, Any, Concatenate, Self, TypeVar, Unpack, c
 from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
 from kvorum._client.iterators import guarded_async
+from kvorum._connections.call_transport import CallTransport
 from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
-from kvorum._connections.fallback import FallbackTransport
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper
@@ -34,9 +34,9 @@ from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.client_urls import ClientUrl
-from kvorum.core.connection import Connection, Identity
+from kvorum.core.connection import Connection
 from kvorum.core.ending import ClientClosed
-from kvorum.core.hello import identity_of
+from kvorum.core.hello import Identity, identity_of
 from kvorum.core.login import NEVER, Login
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.protocols import DEFAULT_ENDPOINT
@@ -134,7 +134,7 @@ class Client(BrowseMethods):
         )
         keys = self._keys = Keyring.of_arguments(curve_server_key, curve_client_key)
         self._driver: ChannelDriver[Connection] = ChannelDriver(
-            self._channel, self._run_callbacks, self._restart, keys, FallbackTransport
+            self._channel, self._run_callbacks, self._restart, keys, CallTransport
         )
         self._calls: dict[Call, None] = {}  # the calls that a task waits for
         self._watcher = Watcher(self, self._channel, discover, keys)

@@ -30,9 +30,8 @@ A pending read that times out, is cancelled or moves on is cancelled at its node
 
 If the client has a user, calls wait in the outbox until it is logged in (kvorum.core.login).
 
-With discovery, the channel refreshes its list of members, also without calls (kvorum.core.discovery). If it has no
-connection when a refresh is due, it dials once, at another endpoint each time. Such an *idle dial* must not delay a
-later call: its failure is not recorded in the endpoints, and it is given up if a call needs a connection.
+kvorum.core.dialer begins the connections, also to refresh the list of members, and kvorum.core.route leads each to its
+node.
 
 The caller passes in the time (seconds from any origin), a `random.Random`, and the network events. It reads
 `opening`, `closing`, cancelling(), next_batch() and `finished`. Nothing that arrives from the network raises here:
@@ -53,9 +52,10 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
 from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
+from kvorum.core.dialer import Dialer
 from kvorum.core.discovery import Discovery
-from kvorum.core.endpoints import Endpoints, parse, usable
-from kvorum.core.hello import KeyRefused, is_direct, key_refused, read_hello, require_cluster
+from kvorum.core.endpoints import Endpoints, parse
+from kvorum.core.hello import key_refused, require_cluster
 from kvorum.core.login import NEVER, Login, State
 from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
@@ -117,7 +117,7 @@ class Channel:
         self._exactly_once = exactly_once
         self._avoided = 0  # see avoid()
         self._now = 0.0  # the latest time that the caller has passed in
-        self._idle_failures = 0  # the idle dials that have failed in a row
+        self._dialer = Dialer(endpoints, dial_seconds)
         self._session = Session()
         self._clear(None)
 
@@ -132,7 +132,7 @@ class Channel:
         self.opening: list[Connection] = []
         self.closing: list[Connection] = []
         self.current: Connection | None = None
-        self._is_idle_dial = False  # `current` was dialed for a refresh, and is not ready yet
+        self._dialer.is_idle = False
         self.wake_at = NEVER
         """When tick() is due."""
         self._sweep_at = NEVER  # the earliest deadline of any call, or earlier
@@ -241,7 +241,7 @@ class Channel:
             self._sweep_at = call.deadline
             if call.deadline < self.wake_at:
                 self.wake_at = call.deadline
-        if self.current is None or self._is_idle_dial:
+        if self.current is None or self._dialer.is_idle:
             self.wake_at = min(self.wake_at, max(now, self.endpoints.usable_at()))
         elif self.login is not None:
             self.wake_at = min(self.wake_at, max(now, self.login.due_at))
@@ -269,9 +269,7 @@ class Channel:
         """The address at which the connected node takes calls. That is `via`, unless the endpoint is another port of
         the node, such as etcd's client port, which has named this address."""
         current = self.current
-        if current is None:
-            return self.via
-        return current.found or current.endpoint
+        return self.via if current is None else current.route.address
 
     def avoid(self, member_id: int) -> None:
         """Leave this member before the next call, because it has failed a watch or a snapshot.
@@ -322,11 +320,8 @@ class Channel:
         current = self.current
         if current is None:
             pass
-        elif self._is_idle_dial and (self.outbox or now >= current.give_up_at):
-            self._drop(current, now, "the refresh was given up")
-        elif current.phase < Phase.READY and now >= current.give_up_at:
-            self.endpoints.ran_out(current.limit_seconds)
-            self._drop(current, now, f"no answer within {current.limit_seconds:.3g} s")
+        elif reason := self._dialer.give_up_if_due(current, now, has_calls=bool(self.outbox)):
+            self._drop(current, now, reason)
         elif self.login is not None and self._awaits_login and self.login.tick(now):
             self._suspect(current, now, "does not answer the login")
         elif current.unfit:  # a write must be repeated in its session, and this node has no sessions
@@ -348,7 +343,7 @@ class Channel:
     def _set_wake(self) -> None:
         """Set `wake_at` to the earliest time at which tick() has something to do."""
         wake = min(self._sweep_at, self._backlog.retry_at, self.discovery.refresh_at)
-        if self.outbox and (self.current is None or self._is_idle_dial):
+        if self.outbox and (self.current is None or self._dialer.is_idle):
             wake = min(wake, self.endpoints.usable_at())
         if self.current is None:
             pass
@@ -375,21 +370,14 @@ class Channel:
             connection.probe_due = not connection.probe_id  # only one Status request is in flight at a time
 
     def _dial(self, now: float) -> None:
-        address = self.endpoints.choose(now) if self.outbox else self.endpoints.next(self._idle_failures)
-        if address is not None:
-            self.current = Connection(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
-            self.opening.append(self.current)
-            self._is_idle_dial = not self.outbox
-        else:
+        self.current = self._dialer.dial(now, has_calls=bool(self.outbox))
+        if self.current is None:
             self._fail_if_refused_everywhere()
+        else:
+            self.opening.append(self.current)
 
     def _fail_if_refused_everywhere(self) -> None:
-        """If every endpoint has refused this client, end the waiting calls: retrying would not help.
-
-        After the refusal of a CURVE key they wait until their deadlines, because the key may be about to be installed.
-        """
-        refusal = self.endpoints.refusal()
-        if refusal is not None and not isinstance(refusal, KeyRefused):
+        if refusal := self._dialer.final_refusal():
             while self.outbox:
                 self._finish(self.outbox.popleft(), refusal)
 
@@ -400,7 +388,7 @@ class Channel:
         """
         # A write that expires while it waits for a session shows that the node has not responded to SessionOpen.
         expired_held = any(call.deadline <= now for call in self._backlog.held)
-        earliest = self._backlog.expire(now, self._unreachable)
+        earliest = self._backlog.expire(now, self._dialer.unreachable)
         if expired_held and self.current is not None and now - self.current.open_sent_at >= SUSPECT_SECONDS:
             self._suspect(self.current, now, "does not answer")
         for connection in self._connections():
@@ -419,26 +407,16 @@ class Channel:
             self._close_if_done(connection)
         self._sweep_at = earliest
 
-    def _unreachable(self) -> KvorumError:
-        """The error of a call whose deadline has passed before it was sent."""
-        refusal = self.endpoints.refusal()
-        if isinstance(refusal, KeyRefused):
-            return refusal
-        reasons = self.endpoints.reasons()
-        return errors.Unreachable(f"{errors.Unreachable.text}: {reasons}" if reasons else None)
-
     # ---- the connection's side
 
     def dialing(self, connection: Connection, address: str, now: float) -> None:
         """Start the time limit for a step of a dial: finding the node's address, or the handshake at `address`."""
-        connection.begin_step(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
+        self._dialer.begin_step(connection, address, now)
         self._set_wake()
 
     def connected(self, connection: Connection, now: float) -> None:
         """Record that ZeroMQ's handshake is done. next_batch() returns Hello from now on."""
-        if connection.phase is Phase.DIALING:
-            connection.phase = Phase.CONNECTED
-            connection.await_hello(now, self.endpoints.hello_seconds(connection.endpoint, self.dial_seconds))
+        self._dialer.connected(connection, now)
 
     def lost(self, connection: Connection, now: float, reason: str) -> None:
         """Handle a closed connection. The caller has passed all of its data to received()."""
@@ -446,6 +424,13 @@ class Channel:
             refusal = key_refused(connection.endpoint, reason) if connection.is_key_refused else None
             self._drop(connection, now, reason, refusal)
             self._set_wake()
+
+    def rejected(self, connection: Connection, now: float, error: KvorumError) -> None:
+        """Close a connection whose node this client cannot use. The waiting calls end if all endpoints refuse it."""
+        refusal = error if isinstance(error, errors.Refused) else None
+        self._drop(connection, now, error.text, refusal)
+        self._fail_if_refused_everywhere()
+        self._set_wake()
 
     def cancelling(self, now: float) -> list[Connection]:
         """Queue a record for each cancelled read, and return the connections with such `cancellations` to send.
@@ -605,7 +590,7 @@ class Channel:
         """
         if connection is self.current and connection.phase is Phase.READY:
             if self.endpoints.others(connection.endpoint, now):
-                self._failed(connection, now, "is stopping")
+                self._dialer.failed(connection, now, "is stopping")
             connection.phase = Phase.DRAINING
             self._draining.append(connection)
             self._remainders[connection] = Remainder(connection, self._streams, self._backlog)
@@ -630,33 +615,18 @@ class Channel:
     def _hello_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
         """Handle the first response to Hello: make the connection ready and note the node's features, or drop it."""
         try:
-            hello = read_hello(connection, status, payload, self.cluster)
+            hello = connection.route.read_hello(status, payload, self.cluster)
         except DecodeError:
             self.lost(connection, now, "sent a malformed answer to Hello")
             return
         except KvorumError as error:
-            refusal = error if isinstance(error, errors.Refused) else None
-            self._drop(connection, now, error.text, refusal)
-            self._fail_if_refused_everywhere()
-            self._set_wake()
+            self.rejected(connection, now, error)
             return
-        self._is_idle_dial = False
-        self._idle_failures = 0
-        connection.phase = Phase.READY
-        connection.ready_at = now
-        connection.sessions = hello.sessions
-        connection.cancels = hello.cancellation
-        connection.direct = is_direct(connection.found or connection.endpoint, hello)
+        self._dialer.succeeded(connection, hello, now)
         self.cluster = hello.header.cluster_id or self.cluster
-        connection.member_id = hello.header.member_id
-        # A server without Hello leaves these fields empty, because the gRPC bridge has made up its response.
-        connection.may_be_etcd = not (hello.name or hello.version or hello.sessions)
         # A request must fit into a batch with its header and, with sessions, a session record and SessionOpen.
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
-        own_addresses = (member.native for member in hello.members if member.member_id == connection.member_id)
-        connection.advertised = usable(own_addresses, connection.endpoint)
-        self.endpoints.succeeded(connection.endpoint, now - connection.dialed_at)
         self._learn(connection, hello, now)
 
     def _learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
@@ -702,8 +672,7 @@ class Channel:
         try:
             require_cluster(self.cluster, header)
         except errors.Refused as refusal:
-            self._drop(connection, now, refusal.text, refusal)
-            self._fail_if_refused_everywhere()
+            self.rejected(connection, now, refusal)
             return False
         self.cluster = self.cluster or header.cluster_id
         connection.member_id = connection.member_id or header.member_id
@@ -767,7 +736,7 @@ class Channel:
         if connection is not self.current or connection.phase is not Phase.READY:
             return
         reason = cause if isinstance(cause, str) else cause.text
-        self._failed(connection, now, reason)
+        self._dialer.failed(connection, now, reason)
         if connection.direct and not self.endpoints.others(connection.endpoint, now):
             return
         connection.phase = Phase.DRAINING
@@ -787,18 +756,6 @@ class Channel:
         self._draining.append(connection)
         self._close_if_done(connection)
         self._set_wake()
-
-    def _failed(
-        self, connection: Connection, now: float, reason: str, refusal: KvorumError | None = None, again: bool = False
-    ) -> None:
-        """Record a failure of the connection's endpoint, and of the address that the same member advertises.
-
-        So the next dial avoids that member under both addresses. For the arguments, see Endpoints.failed().
-        """
-        for address in connection.advertised:
-            if address != connection.endpoint and address in self.endpoints:
-                self.endpoints.failed(address, now, reason)
-        self.endpoints.failed(connection.endpoint, now, reason, refusal, again=again, timed_out=connection.timed_out)
 
     def _send_again(self, calls: list[Call]) -> None:
         """Put calls whose last attempt has no known outcome at the front of the outbox.
@@ -834,18 +791,11 @@ class Channel:
             self._draining.remove(connection)
             if remainder := self._remainders.pop(connection, None):
                 remainder.parts.interrupt(connection, reason)
-        elif self._is_idle_dial:
-            self._is_idle_dial = False
-            self._idle_failures += 1
-            self._leave_current()
         else:
             assert connection is self.current
-            if connection.phase is Phase.READY:  # it has worked, so the reconnect starts with short time limits
-                self.endpoints.recovered()
             self._parts.interrupt(connection, reason)
             self._leave_current()
-            # An endpoint that is not direct may be a load balancer, which can lead to another member at once.
-            self._failed(connection, now, reason, refusal, again=not connection.direct)
+            self._dialer.dropped(connection, now, reason, refusal)
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
         calls = connection.pending.values()

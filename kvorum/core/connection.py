@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import struct
 from enum import IntEnum
-from typing import NamedTuple
 
+from kvorum import etcd_pb2 as pb
 from kvorum.core.call import Call
 from kvorum.core.dial import Dial
+from kvorum.core.endpoints import usable
+from kvorum.core.hello import is_direct
+from kvorum.core.route import Route
 from kvorum.wire import Kind, encode
 
 UNPROCESSED = 0x100
@@ -19,10 +22,6 @@ UNPROCESSED = 0x100
 GOING_AWAY = 0x101
 """The status of a reply with ID 0 that reports HTTP/2's GOAWAY: the connection takes no new calls, but completes the
 pending ones. The payload lists the IDs of its open snapshots, and the reply is repeated when one of them ends."""
-HANDSHAKE_REFUSED = 0x102
-"""The status of Hello from kvorum._connections.grpc: the two ends disagree about TLS or the protocol."""
-NOT_KVORUM = 0x103
-"""The status of Hello from kvorum._connections.grpc: the server lacks kvorum's methods, which this client needs."""
 SNAPSHOT_ID = struct.Struct("<Q")
 
 
@@ -35,16 +34,6 @@ class Phase(IntEnum):
     CLOSED = 5
 
 
-class Identity(NamedTuple):
-    """The IDs of the node that the client expects at an address, because another port of that node has named the
-    address. A field is None if it is unknown."""
-
-    member_id: int
-    cluster_id: int | None = None
-    instance_id: str | None = None
-    """The random ID that the node has chosen at its start. Empty for a node of 0.5.0 or earlier."""
-
-
 class Connection(Dial):
     """One connection, and the calls that were sent over it."""
 
@@ -53,9 +42,7 @@ class Connection(Dial):
         "cancellations",
         "cancels",
         "direct",
-        "expected",
         "farewell",
-        "found",
         "hello_due",
         "hello_id",
         "may_be_etcd",
@@ -70,6 +57,7 @@ class Connection(Dial):
         "probe_due",
         "probe_id",
         "ready_at",
+        "route",
         "sessions",
         "silent_since",
         "timeouts",
@@ -77,10 +65,9 @@ class Connection(Dial):
         "unfit",
     )
 
-    def __init__(self, endpoint: str, now: float, limit_seconds: float) -> None:
-        super().__init__(endpoint, now, limit_seconds)
-        self.found = ""  # the native address that was looked up, if the endpoint is another port
-        self.expected: Identity | None = None  # the node that must respond there
+    def __init__(self, route: Route, now: float, limit_seconds: float) -> None:
+        super().__init__(route.endpoint, now, limit_seconds)
+        self.route = route
         self.direct = True  # another connection to the endpoint would lead to the same member
         self.advertised: list[str] = []  # that member's own address, if it is usable
         self.ready_at = now  # the time of the latest response to Hello, a login or SessionOpen, which calls wait for
@@ -105,6 +92,19 @@ class Connection(Dial):
         self.timeouts = 0  # calls that were given up since the last response
         self.silent_since = 0.0  # when the first of them was submitted
         self.token: bytes | None = b""  # the token last sent on this connection; None if unknown
+
+    def become_ready(self, hello: pb.HelloResponse, now: float) -> None:
+        """Note the node and its features, from the first response to Hello."""
+        self.phase = Phase.READY
+        self.ready_at = now
+        self.sessions = hello.sessions
+        self.cancels = hello.cancellation
+        self.direct = is_direct(self.route.address, hello)
+        self.member_id = hello.header.member_id
+        # A server without Hello leaves these fields empty, because the gRPC bridge has made up its response.
+        self.may_be_etcd = not (hello.name or hello.version or hello.sessions)
+        own_addresses = (member.native for member in hello.members if member.member_id == self.member_id)
+        self.advertised = usable(own_addresses, self.endpoint)
 
     def give_up(self, id: int) -> None:
         """Remove a pending call that has timed out or is no longer wanted here, and count it in `timeouts`.

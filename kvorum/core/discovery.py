@@ -104,7 +104,7 @@ class Discovery:
 
     def _follow(self, connection: Connection, hello: pb.HelloResponse) -> None:
         self._endpoints.retain([*_addresses(connection, hello), connection.endpoint])
-        self.members = Members(hello, connection.found or connection.endpoint)
+        self.members = Members(hello, connection.route.address)
 
 
 def _addresses(connection: Connection, hello: pb.HelloResponse) -> list[str]:

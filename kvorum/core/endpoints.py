@@ -52,7 +52,7 @@ LEARNER = "rpc not supported for learner"
 
 def parse(endpoints: str | Iterable[str]) -> list[str]:
     """Addresses from "host", "host:port", "tcp://host:port" or "ipc://path", and from "http://host:port", which is a
-    node's port for etcd's clients (kvorum._connections.lookup). Several are separated by commas.
+    node's port for etcd's clients (kvorum.core.route). Several are separated by commas.
 
     Raises:
       ValueError: the list is empty, or an endpoint has another form.
@@ -152,6 +152,10 @@ class Endpoints:
         self._quickest_seconds = math.inf  # the quickest dial, from the start of its handshake to the first response
         self.lost_seconds = 0.0  # the time spent in dials that have timed out since recovered()
         self._has_timed_out = False  # whether the last connection that worked has ended by a timeout
+        self.balancer_misses = 0
+        """The dials in a row at which a load balancer has led to another member than the wanted one."""
+        self.refused_grpc: set[str] = set()
+        """The endpoints whose protocol is undecided, and at whose URL Hello has failed (kvorum.core.route)."""
         self.spread = spread
         self.draw()
 

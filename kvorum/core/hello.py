@@ -2,10 +2,26 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.connection import HANDSHAKE_REFUSED, NOT_KVORUM, Connection, Identity
 from kvorum.wire import PROTOCOL
+
+HANDSHAKE_REFUSED = 0x102
+"""The status of Hello from kvorum._connections.grpc: the two ends disagree about TLS or the protocol."""
+NOT_KVORUM = 0x103
+"""The status of Hello from kvorum._connections.grpc: the server lacks kvorum's methods, which this client needs."""
+
+
+class Identity(NamedTuple):
+    """The IDs of the node that the client expects at an address, because another port of that node has named the
+    address. A field is None if it is unknown."""
+
+    member_id: int
+    cluster_id: int | None = None
+    instance_id: str | None = None
+    """The random ID that the node has chosen at its start."""
 
 
 class HandshakeFailed(Exception):
@@ -72,26 +88,6 @@ def is_other_node(expected: Identity | None, hello: pb.HelloResponse) -> bool:
         or expected.cluster_id not in (None, hello.header.cluster_id)
         or expected.instance_id not in (None, hello.instance_id)
     )
-
-
-def read_hello(connection: Connection, status: int, payload: bytes, cluster: int) -> pb.HelloResponse:
-    """Decode and check the response. `cluster` is the ID of the client's cluster, or 0 if it is not known yet.
-
-    Raises:
-      Refused: the client can never use this node.
-      Unavailable, Ambiguous: it cannot use the node now.
-      DecodeError: the response is malformed.
-    """
-    if status:
-        raise hello_error(status, payload.decode("utf-8", "replace"))
-    hello = pb.HelloResponse.FromString(payload)
-    if hello.protocol != PROTOCOL:
-        raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
-    # `expected` is set if another port has named `connection.found` as its node's native address.
-    if is_other_node(connection.expected, hello):
-        raise errors.Unavailable(f"kvorum: names {connection.found} for kvorum clients, but another node is there")
-    require_cluster(cluster, hello.header)
-    return hello
 
 
 def hello_error(status: int, text: str) -> errors.KvorumError:

@@ -13,13 +13,13 @@ The rule: trying another protocol never changes which server is reached, and nev
 
 It has these consequences:
 
-- A native port that a client port names is used only if the same process responds there (kvorum.core.hello).
+- A native port that a client port names is used only if the same process responds there.
 - With CURVE keys, no endpoint leads to gRPC without TLS.
 - With TLS settings, a client port given as HOST:PORT is not left for its native port, unless CURVE encrypts that.
 - An endpoint that the user has not named never leads to an etcd. With TLS settings the default is the native port
   and then the client port, because a node that requires client certificates keeps its native port from other accounts.
 
-Pure. kvorum._connections.fallback makes the attempts.
+Pure. kvorum.core.route makes the attempts.
 """
 
 from __future__ import annotations

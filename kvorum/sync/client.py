@@ -24,9 +24,8 @@ from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.client_urls import ClientUrl
-from kvorum.core.connection import Identity
 from kvorum.core.ending import ClientClosed
-from kvorum.core.hello import identity_of
+from kvorum.core.hello import Identity, identity_of
 from kvorum.core.login import Login
 from kvorum.core.protocols import DEFAULT_ENDPOINT
 from kvorum.core.range_stream import Stream

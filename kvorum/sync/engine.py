@@ -38,7 +38,7 @@ from time import monotonic
 
 from kvorum import errors
 from kvorum._client.wakeup import Bell, Poller
-from kvorum._connections.fallback import FallbackTransport
+from kvorum._connections.call_transport import CallTransport
 from kvorum._connections.transport import FORKED
 from kvorum.core.call import Call
 from kvorum.core.channel import Channel
@@ -69,7 +69,7 @@ class Engine:
         self.channel = new_channel()
         self._new_channel = new_channel
         self._keys = keys
-        self._io: tuple[Poller, FallbackTransport] | None = None
+        self._io: tuple[Poller, CallTransport] | None = None
         self._sound = False
         self._lock: dict[int, Claim] = {}
         self._inbox: deque[Call] = deque()
@@ -349,7 +349,7 @@ class Engine:
         """
         old = self._io
         poller = Poller()
-        self._io = poller, FallbackTransport(self.channel, poller.watch, poller.unwatch, self._keys)
+        self._io = poller, CallTransport(self.channel, poller.watch, poller.unwatch, self._keys)
         if old is None and self._created_in != self._pid:  # created before a fork, and first used in the child
             self.channel.reseed(os.urandom(16))
         if old is not None:

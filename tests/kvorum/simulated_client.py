@@ -19,13 +19,13 @@ from unittest import mock
 
 from kvorum import errors, keys, wire
 from kvorum import etcd_pb2 as pb
-from kvorum._connections import fallback, lookup, resolver, transport
+from kvorum._connections import call_transport, lookup, resolver, transport
 from kvorum._connections.resolver import NotFound
 from kvorum._connections.sockets import HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS
 from kvorum.core.call import Call
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
-from kvorum.core.connection import HANDSHAKE_REFUSED, NOT_KVORUM, Identity
+from kvorum.core.hello import HANDSHAKE_REFUSED, NOT_KVORUM, Identity
 from kvorum.core.login import Login
 from kvorum.core.protocols import ProtocolRule
 from kvorum.core.watch import Watch
@@ -274,10 +274,11 @@ class World(ExitStack):
         self.watches = WatchChannel(Random(seed or 0), has_user=has_user, calls=self.calls)
         self.keys = Keyring()
         self.keys.given = GIVEN_KEY if self.protocol.has_curve else None
-        self._call_transport = fallback.FallbackTransport(self.calls, id, id, self.keys)
+        self._call_transport = call_transport.CallTransport(self.calls, id, id, self.keys)
         self._watch_transport = transport.WatchTransport(self.watches, id, id, self.keys)
         self.enter_context(mock.patch.object(transport, "_socket", self._new_socket))
         self.enter_context(mock.patch.object(resolver.Lookup, "__init__", lambda *given: self._look_up(*given)))
+        self.enter_context(mock.patch.object(resolver, "SystemRandom", side_effect=lambda: Random(self.now)))
         self.enter_context(mock.patch.object(keys, "read_node_key", self._read_node_key))
 
     # ---- the network and the members

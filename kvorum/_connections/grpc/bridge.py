@@ -20,8 +20,9 @@ from kvorum._connections.grpc.snapshots import Snapshots
 from kvorum._connections.grpc.statuses import NOT_GRPC, Unprocessed
 from kvorum._connections.grpc.watches import Watches
 from kvorum.core.client_urls import ClientUrl
-from kvorum.core.connection import GOING_AWAY, NOT_KVORUM, SNAPSHOT_ID, UNPROCESSED
+from kvorum.core.connection import GOING_AWAY, SNAPSHOT_ID, UNPROCESSED
 from kvorum.core.endpoints import LEARNER
+from kvorum.core.hello import NOT_KVORUM
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Kind, Method, Record
 

@@ -29,7 +29,8 @@ from kvorum._connections.grpc.statuses import Unprocessed
 from kvorum._connections.resolver import Rotation
 from kvorum._connections.waiting import Wakeup
 from kvorum.core.client_urls import ClientUrl
-from kvorum.core.connection import HANDSHAKE_REFUSED, UNPROCESSED
+from kvorum.core.connection import UNPROCESSED
+from kvorum.core.hello import HANDSHAKE_REFUSED
 from kvorum.keys import Curve
 
 

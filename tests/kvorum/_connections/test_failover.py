@@ -18,11 +18,11 @@ from kvorum import etcd_pb2 as pb
 from kvorum._connections import lookup, resolver
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.client_urls import Tls
-from kvorum.core.connection import HANDSHAKE_REFUSED, Connection
 from kvorum.core.endpoints import Endpoints
-from kvorum.core.hello import read_hello
+from kvorum.core.hello import HANDSHAKE_REFUSED
 from kvorum.core.probe import movable
 from kvorum.core.protocols import ProtocolRule
+from kvorum.core.route import Route
 from kvorum.core.watch import State, Watch
 from kvorum.core.watch_channel import WatchChannel
 from kvorum.core.watch_doubts import is_verdict
@@ -341,7 +341,7 @@ def test_a_watch_ends_if_all_refuse_its_own_handshake_while_the_calls_work(is_on
 
 def test_a_refused_handshake_ends_a_new_watch_at_once_and_a_running_one_if_it_lasts():
     with pytest.raises(errors.Refused) as refused:
-        read_hello(Connection("", 0, 0), HANDSHAKE_REFUSED, b"expired", 0)
+        Route("", Endpoints([], Random(0)), 1).read_hello(HANDSHAKE_REFUSED, b"expired", 0)
     assert not is_verdict(refused.value)
     harness = Harness()
     harness.live(running := Watch(b"k"))

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 import pytest
 
 from kvorum import Client, errors
-from kvorum._connections.fallback import FallbackTransport
 from kvorum._connections.lookup import NotFound, look_up
 from kvorum.core.channel import Channel
+from kvorum.core.route import Route
 from tests.kvorum.client_port import EtcdPort, Handler, client_port
 from tests.kvorum.fake import FakeNode
 from tests.system.harness.cluster import eventually
@@ -72,8 +72,8 @@ def test_a_restart_after_the_lookup_only_repeats_it(port: EtcdPort, node: FakeNo
     port.names(node.endpoint.native, instance_id="old")
     monkeypatch.setattr("kvorum._connections.lookup.look_up", look_up_and_restart)
     monkeypatch.setattr(Channel, "lost", lambda *_: pytest.fail("the dial has failed"))
-    monkeypatch.setattr(FallbackTransport, "_turn", lambda *_: pytest.fail("the dial has turned to gRPC"))
-    monkeypatch.setattr("kvorum._connections.fallback.LIBRARY_SILENCE_SECONDS", HANG_SECONDS)
+    monkeypatch.setattr(Route, "_turn", lambda *_: pytest.fail("the dial has turned to gRPC"))
+    monkeypatch.setattr("kvorum.core.route.LIBRARY_SILENCE_SECONDS", HANG_SECONDS)
     with Client(f"http://{port.authority}", timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS) as client:
         assert client.put("k", "v").header.revision == 2
 

@@ -22,14 +22,14 @@ import kvorum
 import kvorum.aio
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._connections import lookup, resolver
+from kvorum._connections import call_transport, resolver
+from kvorum._connections.call_transport import CallTransport
 from kvorum._connections.etcd3 import endpoints_of, rule_of
-from kvorum._connections.fallback import FallbackTransport
 from kvorum.core.call import Call
 from kvorum.core.channel import Channel
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, NativeFirst
-from kvorum.core.connection import Identity
 from kvorum.core.endpoints import Endpoints, parse
+from kvorum.core.hello import Identity
 from kvorum.core.protocols import DEFAULT_ENDPOINT, ProtocolRule
 from kvorum.keys import Keyring, Referral
 from kvorum.wire import PROTOCOL, Method
@@ -380,12 +380,12 @@ def test_a_pause_between_pumps_does_not_make_a_named_native_port_look_silent(mon
     """An idle client is pumped once a second, and each pump takes one step of the dial."""
     with FakeNode() as node:
         named = node.address.replace("127.0.0.1", "localhost")
-        monkeypatch.setattr(lookup, "look_up_any", lambda *_: (named, None))
+        monkeypatch.setattr(call_transport, "look_up_any", lambda *_: (named, None))
         is_paused = threading.Event()
         monkeypatch.setattr(resolver, "addresses_of", lambda *_: is_paused.wait(10) and ["127.0.0.1"])
         endpoint = ProtocolRule(GrpcOptions(is_library=True)).choose("http://127.0.0.1:1")
         channel = Channel(Endpoints([endpoint], Random(0)), Random(0))
-        transport = FallbackTransport(channel, id, id, Keyring())
+        transport = CallTransport(channel, id, id, Keyring())
         channel.submit(Call(Method.RANGE, b"", 1000.0), 0.0)
         with closing(transport):
             transport.pump(0.0)
@@ -395,4 +395,4 @@ def test_a_pause_between_pumps_does_not_make_a_named_native_port_look_silent(mon
             is_paused.set()
             eventually(lambda: resolving.lookup.result)
             transport.pump(2.5)
-            assert channel.current.found == named
+            assert channel.address == named

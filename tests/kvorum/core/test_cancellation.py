@@ -144,7 +144,7 @@ def test_the_synchronous_client_cancels_when_it_is_interrupted(
 def test_cancelled_tasks_cancel_their_reads_in_bounded_batches(
     silent: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum._connections.lookup.BATCH_RECORDS_MAX", 2)
+    monkeypatch.setattr("kvorum._connections.call_transport.BATCH_RECORDS_MAX", 2)
 
     async def main() -> None:
         async with kvorum.aio.client(silent.address) as client:
