@@ -107,6 +107,18 @@ def test_a_first_installation_with_a_wrong_fixed_value_can_be_repeated(helm, ren
         render_over([kept, claim], corrected)
 
 
+def test_a_running_cluster_accepts_only_the_restore_that_it_has(helm, render_over):
+    left_over = {"restore": {"from": "s3://a", "point": 7}}
+    other = {"restore": {"from": "s3://a", "point": 8}}
+    members = only(helm.render(left_over), "StatefulSet")
+    assert render_over([members], other)  # the first restore has failed
+    members["status"] = {"readyReplicas": 1}
+    assert render_over([members], left_over)
+    assert render_over([members], {})
+    with pytest.raises(Refused, match="restores nothing"):
+        render_over([members], other)
+
+
 def test_a_request_to_force_keeps_its_time_until_the_value_changes(helm, render_over):
     def upgrade(request, pod):
         """The new request, and the variables of the hook before the upgrade."""

@@ -48,6 +48,16 @@ ordinary installation needs no permission for them. `helm template` finds nothin
 {{- $enlarge := printf "To enlarge the volumes, run these commands, and then repeat this one:\n  %s get pvc -o name --selector app.kubernetes.io/instance=%s,app.kubernetes.io/component=member | xargs %s patch -p '{\"spec\": {\"resources\": {\"requests\": {\"storage\": \"%s\"}}}}'\n  %s delete statefulset %s --cascade=orphan --ignore-not-found" $kubectl .Release.Name $kubectl .Values.storage.size $kubectl $name -}}
 {{- $otherClass := print "storage.class is fixed: the volumes have the class %q. Keep it, or " $otherWays -}}
 
+{{- /* The hook accepts the restore that the data came from. Only here does it show that it is requested a second time. */ -}}
+{{- $settings := include "kvorum.allSettings" . | fromYaml -}}
+{{- if and $set (dig "status" "readyReplicas" 0 $set) (get $settings "initial-backup") -}}
+{{- range $flag, $value := pick $settings "initial-backup" "initial-backup-point" -}}
+{{- if not (has (printf "--%s=%s" $flag $value) (first $set.spec.template.spec.containers).args) -}}
+{{- fail (printf "restore.from restores nothing, because %s already has data. To restore, install a second release (docs/install/kubernetes.md#restore). To keep the data, omit the values of `restore`, or add:\n  --set restore.from=,restore.point=,restore.claim=,restore.envSecret=,restore.keySecret=" $name) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- with $set -}}
 {{- $template := (first .spec.volumeClaimTemplates).spec -}}
 {{- $oldSize := $template.resources.requests.storage -}}
