@@ -73,10 +73,7 @@ class CurveKeys:
         it, and until then the key that the members use now."""
         site = self.site
         newest = public_key(self.active[-1])
-        accepted = []
-        for machine in self.holders:
-            keys_read = 2 if site.is_current(machine) else 1  # an earlier release does not read the next key
-            accepted.append([public_key(text) for text in held(machine)[:keys_read]])
+        accepted = [[public_key(text) for text in held(machine)] for machine in self.holders]
         # Once any client has the newest key, the choice does not go back to the older one.
         is_given = newest in map(public_key, self._of_clients)
         if not accepted or is_given or (site.is_complete and all(newest in keys for keys in accepted)):
