@@ -22,6 +22,7 @@ from kvorum._connections import waiting as _waiting
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed, Ending
+from kvorum.core.hello import KeyRefused
 from kvorum.core.lease import HeldLease, LeaseHandle, grant
 from kvorum.sync.lease import BaseKeeper
 
@@ -73,7 +74,7 @@ class Lease(LeaseHandle):
 
     async def __aexit__(self, *_: object) -> None:
         """Revoke the lease. An unreachable cluster is not an error, because the lease expires anyway."""
-        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, ClientClosed):
+        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, KeyRefused, ClientClosed):
             await self.revoke()
 
 

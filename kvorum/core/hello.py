@@ -31,8 +31,13 @@ class HandshakeFailed(Exception):
     """
 
 
-class KeyRefused(errors.Refused, errors.Unreachable):
-    """A node does not allow the client's CURVE key. Handlers of Unreachable, which 0.7.0 raised, catch it too."""
+class KeyRefused(errors.Refused):
+    """No node allows the client's CURVE key, so the request was not sent.
+
+    It has the code of an outage, because what is already running waits for a rotation of the keys to end.
+    """
+
+    code = errors.Code.UNAVAILABLE
 
 
 def key_refused(endpoint: str, reason: str) -> KeyRefused:

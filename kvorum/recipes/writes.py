@@ -26,6 +26,7 @@ from kvorum._client.interfaces import KeptLease
 from kvorum._client.steps import PAUSE_SECONDS, CallDeadline, Grant, Pause, Steps
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed
+from kvorum.core.hello import KeyRefused
 from kvorum.errors import Ambiguous, Code, KvorumError, LeaseNotFound, Unavailable
 
 __all__: list[str] = []
@@ -93,11 +94,11 @@ def _is_transient(error: Exception) -> bool:
     """
     if isinstance(error, Ambiguous):
         return error.code in (Code.UNAVAILABLE, Code.CANCELLED, Code.UNKNOWN)
-    return isinstance(error, Unavailable) and error.code is Code.UNAVAILABLE
+    return isinstance(error, Unavailable | KeyRefused) and error.code is Code.UNAVAILABLE
 
 
 def end(lease: KeptLease) -> Steps[None]:
     """Revoke a lease that the recipe has granted. An unreachable cluster is not an error: the lease expires anyway."""
     lease.let_go()
-    with contextlib.suppress(LeaseNotFound, Unavailable, Ambiguous, ClientClosed):
+    with contextlib.suppress(LeaseNotFound, Unavailable, Ambiguous, KeyRefused, ClientClosed):
         yield from Write(api.revoke_lease(lease.id)).resolve()

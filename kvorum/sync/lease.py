@@ -22,6 +22,7 @@ from kvorum._client.workers import Workers
 from kvorum._connections import waiting as _waiting
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
+from kvorum.core.hello import KeyRefused
 from kvorum.core.lease import Cleanup, HeldLease, LeaseHandle, grant
 
 __all__ = ["Lease"]
@@ -84,7 +85,7 @@ class Lease(LeaseHandle):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Revoke the lease. An unreachable cluster is not an error, because the lease expires anyway."""
-        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, ClientClosed):
+        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, KeyRefused, ClientClosed):
             self.revoke()
 
 

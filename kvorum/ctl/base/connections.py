@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from kvorum import errors
 from kvorum._shared.overview.roster import Ask
 from kvorum.core.api import Request
+from kvorum.core.hello import KeyRefused
 from kvorum.ctl.base.errors import Failure
 from kvorum.ctl.base.options import Settings
 from kvorum.sync.client import Client
@@ -37,7 +38,7 @@ class Connections:
             if is_new and self._prepare is not None:
                 self._prepare(client)
             return client.call(Request(method, request, bytes, True, self._seconds))
-        except (errors.Unreachable, errors.DeadlineExceeded) as error:
+        except (errors.Unreachable, errors.DeadlineExceeded, KeyRefused) as error:
             # Keep only the detail after the error's general text.
             reason = error.text.partition(": ")[2] or f"no answer within {self._seconds:g} s"
             raise errors.Unreachable(reason) from None

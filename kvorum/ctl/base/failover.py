@@ -14,6 +14,7 @@ from typing import Protocol
 
 from kvorum import errors
 from kvorum.core import api
+from kvorum.core.hello import KeyRefused
 from kvorum.sync.client import Client
 
 POLL_SECONDS = 0.002
@@ -68,8 +69,8 @@ def _serves(client: Client, timeout: float) -> bool:
         status = client.status_response(timeout=timeout)
     except errors.AuthFailed:
         raise
+    except errors.Unavailable, errors.Ambiguous, KeyRefused:
+        return False
     except errors.Refused:  # the user has no permission for Status; every member would refuse it
         return True
-    except errors.Unavailable, errors.Ambiguous:
-        return False
     return bool(status.leader) and not status.isLearner

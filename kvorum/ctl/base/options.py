@@ -24,6 +24,7 @@ from click.core import ParameterSource
 
 from kvorum import errors
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
+from kvorum.core.hello import KeyRefused
 from kvorum.core.login import Token
 from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, is_native
 from kvorum.ctl.base import environment, passwords, unsupported_flags
@@ -160,7 +161,7 @@ class Settings:
             try:
                 client = stack.enter_context(self.client_of(self._login, self.endpoints))
                 client.hello(timeout=self.dial_timeout * len(self.endpoints))
-            except (errors.Unavailable, errors.AuthFailed) as error:
+            except (errors.Unavailable, errors.AuthFailed, KeyRefused) as error:
                 # Without a login, etcdctl connects only for its request, and so reports a failed request.
                 by_grpc = all(isinstance(self.protocols.endpoint(one), ClientUrl) for one in self.endpoints)
                 text = error.text

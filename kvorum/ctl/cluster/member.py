@@ -16,6 +16,7 @@ from kvorum._shared.cli import progress
 from kvorum._shared.overview import quorum
 from kvorum._shared.overview.addresses import is_etcd
 from kvorum._shared.overview.survey import Surveyor
+from kvorum.core.hello import KeyRefused
 from kvorum.ctl.base import go_format
 from kvorum.ctl.base.connections import Connections
 from kvorum.ctl.base.errors import Exit, Failure
@@ -248,7 +249,7 @@ def _remove(client: Client, id: int) -> None:
     while id in {one.id for one in client.members}:
         try:
             client.remove_member(id)
-        except errors.NotEnoughStarted, errors.Unavailable, errors.Ambiguous:
+        except errors.NotEnoughStarted, errors.Unavailable, errors.Ambiguous, KeyRefused:
             if time.monotonic() > deadline:
                 raise
             time.sleep(0.5)
@@ -263,7 +264,7 @@ def _await_caught_up(settings: Settings, client: Client, id: int) -> None:
             show(applied, newest)
             try:
                 client.promote_member(id)
-            except errors.LearnerNotReady, errors.NotEnoughStarted, errors.Unavailable, errors.Ambiguous:
+            except errors.LearnerNotReady, errors.NotEnoughStarted, errors.Unavailable, errors.Ambiguous, KeyRefused:
                 time.sleep(0.5)
             except errors.MemberNotLearner:  # an earlier attempt has succeeded
                 return

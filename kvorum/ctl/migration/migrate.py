@@ -17,6 +17,7 @@ import click
 from kvorum import errors
 from kvorum._shared.cli.progress import StatusLine
 from kvorum.core.client_urls import Tls
+from kvorum.core.hello import KeyRefused
 from kvorum.ctl.base import plans
 from kvorum.ctl.base.errors import Exit, Failure
 from kvorum.ctl.base.flag_syntax import ListOption
@@ -219,7 +220,7 @@ def _prepare(
         display.line(f"Copying {source.name} to {target.name}: {selected}")
         if overwrite:
             overwrite_plan.approve(source, target, ranges, display, yes=yes)
-    except (errors.Unavailable, errors.Ambiguous) as error:
+    except (errors.Unavailable, errors.Ambiguous, KeyRefused) as error:
         raise Failure(Exit.BAD_CONNECTION, error.text) from None
     return copiers
 
@@ -254,7 +255,7 @@ def _run(copiers: list[Copier], overwrite: bool, finishing: bool, quiet: float, 
             for copier in unfinished:
                 reports.append(finish(copier, show_and_renew, quiet, display.line))
                 copier.close()
-        except (errors.Unavailable, errors.Ambiguous) as error:
+        except (errors.Unavailable, errors.Ambiguous, KeyRefused) as error:
             display.state(f"Interrupted: {error.text}")
             time.sleep(RETRY_SECONDS)
         finally:
@@ -275,7 +276,7 @@ def _hold(leases: list[Leases], seconds: float, display: StatusLine) -> None:
         try:
             for group in leases:
                 group.renew()
-        except (errors.Unavailable, errors.Ambiguous) as error:
+        except (errors.Unavailable, errors.Ambiguous, KeyRefused) as error:
             display.line(error.text)
         if len(_expired(leases)) > reported:
             reported = len(_expired(leases))
@@ -299,7 +300,7 @@ def _release(leases: list[Leases], display: StatusLine) -> None:
             for group in leases:
                 group.renew(everything=True)
             break
-        except (errors.Unavailable, errors.Ambiguous) as error:
+        except (errors.Unavailable, errors.Ambiguous, KeyRefused) as error:
             if monotonic() >= deadline:
                 text = f"the target has not confirmed its leases, so their keys may be lost: {error.text}"
                 raise Failure(Exit.ERROR, text) from None

@@ -15,6 +15,7 @@ from typing import Any, Protocol, cast
 from google.protobuf.message import Message
 
 from kvorum import errors
+from kvorum.core.hello import KeyRefused
 from kvorum.errors import KvorumError, WatchTimedOut
 from kvorum.results import WatchResponse
 from kvorum.sync.client import Client
@@ -103,7 +104,7 @@ def call_all(
     responses: list[Any] = []
     for call in pending:
         client.wait(call)
-        if isinstance(call.error, errors.Unavailable | errors.Ambiguous):
+        if isinstance(call.error, errors.Unavailable | errors.Ambiguous | KeyRefused):
             raise call.error
         responses.append(call.error or METHODS[method].response.FromString(call.reply))
     return responses

@@ -44,7 +44,7 @@ def test_a_call_is_refused_with_the_cause(world, timeout):
     revoke(world)
     error = world.call(timeout).error
     assert isinstance(pickle.loads(pickle.dumps(error)), errors.Refused)
-    assert isinstance(error, errors.Unreachable), "as in 0.7.0"
+    assert not isinstance(error, errors.Unavailable), "a loop that retries an outage would never end"
     assert CAUSE in error.text
 
 

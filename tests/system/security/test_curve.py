@@ -136,7 +136,7 @@ def test_a_removed_key_lets_in_no_new_connection(cluster: CurveCluster) -> None:
             with cluster.client(key, 2.0) as late:
                 try:
                     late.get("a")
-                except errors.Unreachable as error:
+                except errors.Refused as error:
                     return "does not allow" in error.text
             return False
 
@@ -157,6 +157,15 @@ def test_kvorumctl_has_keys_by_flags_and_environment(cluster: CurveCluster) -> N
     variables = {"KVORUMCTL_CURVE_SERVER_KEY": str(cluster.server), "KVORUMCTL_CURVE_CLIENT_KEY": f"{key}_secret"}
     assert run("get", "ctl", **variables).stdout == "ctl\nvalue\n"
     assert "needs CURVE keys" in run("get", "ctl").stderr
+
+
+@pytest.mark.parametrize("words", ["get a", "check health", "endpoint status --cluster"])
+def test_kvorumctl_cannot_connect_with_a_refused_key(cluster: CurveCluster, words: str) -> None:
+    key = cluster.key(f"refused-{words.split()[0]}", allowed=False)
+    flags = [f"--curve-server-key={cluster.server}", f"--curve-client-key={key}_secret", "--command-timeout=2s"]
+    command = [*kvorumctl_command(cluster.address("native")), *flags, *words.split()]
+    done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=60)
+    assert (done.returncode, "does not allow this client's CURVE key" in done.stderr) == (2, True), done.stderr
 
 
 @pytest.mark.soak

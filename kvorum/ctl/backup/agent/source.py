@@ -12,6 +12,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared.backup.layout import Position, RecordedHash
 from kvorum._shared.overview.addresses import PIN, addresses
 from kvorum.core.client_urls import TLS_SCHEMES
+from kvorum.core.hello import KeyRefused
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.ctl.backup.agent.connector import Connector
 from kvorum.ctl.backup.agent.snapshot_scan import SnapshotScan
@@ -50,7 +51,7 @@ class ClusterSource:
         """
         try:
             response = self._connected().changes(position, timeout=self._timeout)
-        except (errors.Unavailable, errors.Ambiguous) as error:
+        except (errors.Unavailable, errors.Ambiguous, KeyRefused) as error:
             slow = isinstance(error, errors.DeadlineExceeded)
             self._timeout = min(self._timeout * 2, TIMEOUT) if slow else self._timeout
             self.close()
