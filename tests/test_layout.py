@@ -26,9 +26,12 @@ CLIENT_LAYERS = {
     "shared libraries": "_shared keys",
     "client core": "results txn core _connections _client",
     "clients and recipes": "recipes undo sync aio events exceptions utils __init__",
-    "programs": "testing examples ctl",
+    "programs": "testing examples",
 }
 """The folders and top-level modules of kvorum, lowest first, also within a layer (kvorum/__init__.py)."""
+
+CTL_LAYERS = "values base kv leases history files cluster backup auth migration console main __init__"
+"""The folders and modules of kvorum/ctl/, lowest first. They come after all other parts of kvorum."""
 
 SHARED = {f"kvorum.{name}" for each in ("protocol", "shared libraries") for name in CLIENT_LAYERS[each].split()}
 """The parts of kvorum that the server may import."""
@@ -37,6 +40,7 @@ BELOW = {"kvorum": set[str](), "native": set[str](), "storage": {"native"}, "clu
 
 LAYERS = (
     *(f"kvorum.{name}" for names in CLIENT_LAYERS.values() for name in names.split()),
+    *(f"kvorum.ctl.{name}" for name in CTL_LAYERS.split()),
     *(
         "storage.formats",
         "storage.sizes",
@@ -71,6 +75,13 @@ LAYERS = (
 
 PROCESSES = ("cluster.replica", "cluster.apply", "cluster.watch", "cluster.gateway", "cluster.supervisor")
 """The folders of the processes. What two of them need belongs in a lower layer."""
+
+NOT_MIRRORS = {
+    *("bench", "bindings", "helm", "monitoring"),  # of ops/ and bindings/
+    *("releases", "simulation", "slips", "soak", "system"),  # of the whole
+    *("checkers", "fakes", "support"),
+}
+"""The folders of tests/ that mirror no folder of the sources."""
 
 PURE_MARK = re.compile(r"(?:^|[.)]\s+|\n)Pure[.:,]")
 """A sentence of the module's docstring that declares the module pure."""
@@ -274,6 +285,32 @@ def imported_tests(module: ast.Module) -> list[str]:
     return [name for name in names if any(part.startswith("test_") for part in name.split("."))]
 
 
+def reachable(trees: dict[str, ast.Module], roots: set[str]) -> set[str]:
+    """The modules among `trees` that the modules `roots` import, directly or not, and those themselves."""
+    found = list(roots)
+    for name in found:
+        targets = {each if each in trees else each.rpartition(".")[0] for each in imported(trees[name])}
+        found += (targets & trees.keys()) - set(found)
+    return set(found)
+
+
+def one_sided(trees: dict[str, ast.Module]) -> set[str]:
+    """The modules of kvorum/_shared/ that the server or the client's side does not use."""
+    shared = {name for name in trees if is_within(name, "kvorum._shared")}
+    client = {name for name in trees if is_within(name, "kvorum")} - shared
+    server = trees.keys() - client - shared
+    unused = shared - (reachable(trees, client) & reachable(trees, server))
+    return {name for name in unused if not name.endswith(".__init__")}
+
+
+def has_no_source(folder: Path) -> bool:
+    """Whether a folder, given relative to tests/, mirrors no package. Those of cluster/ lie directly in tests/."""
+    if folder == Path() or folder.parts[0] in NOT_MIRRORS:
+        return False
+    source = folder if folder.parts[0] in PACKAGES else "cluster" / folder
+    return not (ROOT / source / "__init__.py").exists()
+
+
 def faulty(paths: list[Path], find: Callable[[Path], object]) -> dict[str, object]:
     """What `find` has found in which file."""
     return {str(path.relative_to(ROOT)): found for path in paths if (found := find(path))}
@@ -296,8 +333,17 @@ def test_no_process_imports_the_folder_of_another() -> None:
     assert not faulty(modules("cluster"), lambda path: imports_of_other_processes(module_name(path), tree(path)))
 
 
-def test_every_package_of_the_server_says_what_it_is_for() -> None:
-    inits = sorted({path.with_name("__init__.py") for path in modules("cluster", "storage")})
+def test_shared_holds_only_what_both_sides_use() -> None:
+    assert not one_sided({module_name(path): tree(path) for path in modules(*PACKAGES)})
+
+
+def test_the_tests_mirror_the_sources() -> None:
+    folders = {path.parent.relative_to(ROOT / "tests") for path in ROOT.glob("tests/**/test_*.py")}
+    assert not list(filter(has_no_source, folders))
+
+
+def test_every_package_says_what_it_is_for() -> None:
+    inits = sorted({path.with_name("__init__.py") for path in modules("kvorum", "cluster", "storage")})
     assert not faulty(inits, lambda path: not path.exists() or not ast.get_docstring(tree(path)))
 
 
@@ -375,6 +421,8 @@ def test_every_module_has_a_docstring() -> None:
             "from kvorum.ctl.backup.agent import source",
             ["kvorum.ctl.backup.agent.source"],
         ),
+        ("kvorum.testing._local", "from kvorum.ctl.base import errors", ["kvorum.ctl.base.errors"]),
+        ("kvorum.ctl.base.plans", "from kvorum.ctl.files import importing", ["kvorum.ctl.files.importing"]),
         ("cluster.__init__", "from cluster.supervisor import supervisor", ["cluster.supervisor.supervisor"]),
     ],
 )
@@ -466,6 +514,22 @@ def test_the_rule_for_test_files_finds(source: str, found: list[str]) -> None:
 )
 def test_the_rule_for_processes_finds(name: str, source: str, wrong: list[str]) -> None:
     assert imports_of_other_processes(name, ast.parse(source)) == wrong
+
+
+def test_the_rule_for_shared_finds() -> None:
+    sources = {
+        "cluster.a": "from kvorum._shared import both, server",
+        "kvorum.ctl.a": "from kvorum._shared.both import name\nimport kvorum._shared.client",
+        "kvorum._shared.both": "from kvorum._shared import below",
+        **dict.fromkeys((f"kvorum._shared.{name}" for name in ("below", "server", "client")), ""),
+    }
+    trees = {name: ast.parse(source) for name, source in sources.items()}
+    assert one_sided(trees) == {"kvorum._shared.server", "kvorum._shared.client"}
+
+
+def test_the_rule_for_mirrors_finds() -> None:
+    folders = ["kvorum/ctl/files", "apply/auth", "system/client", "client", "kvorum/keyfiles", "apply/ctl"]
+    assert [name for name in folders if has_no_source(Path(name))] == folders[3:]
 
 
 def test_the_rule_for_cycles_finds() -> None:
