@@ -65,6 +65,13 @@ SUPPORTED: tuple[Setting, ...] = (
         "instead of UTC in backup names), compress (true: gzip backups)",
     ),
     Setting(
+        "metrics",
+        "basic",
+        "LEVEL",
+        "extensive also exports the buckets of grpc_server_handling_seconds for logins and maintenance, which can "
+        "trigger etcd's alert etcdGRPCRequestsSlow; any other value means basic",
+    ),
+    Setting(
         "set-member-local-addr",
         "false",
         "BOOL",
@@ -143,7 +150,6 @@ _NEEDLESS: dict[str, str] = {
     "downgrade-check-time": "there is no older version to downgrade to",
     "enable-pprof": "there are no Go profiles; use `py-spy top --pid` to profile a process",
     "initial-election-tick-advance": "a member of a new cluster campaigns as soon as a quorum has responded",
-    "metrics": "all metrics are always exported",
     "socket-reuse-address": "SO_REUSEADDR is always set",
     "stop-grpc-service-on-defrag": "a node serves requests while it defragments",
     "v2-deprecation": "etcd's API v2 is gone",

@@ -163,6 +163,7 @@ class NodeConfig(NamedTuple):
     compatible_with: str = ""  # a release such as "0.5" (cluster/config/compatibility.py); "": this one
     peer_source: str = ""  # the IP address of outgoing peer connections; "": any
     log_rotation: Rotation | None = None
+    extensive_metrics: bool = False
     named_entries: tuple[str, ...] = ()  # data directory entries that settings refer to (named_entries.py)
     warnings: tuple[str, ...] = ()  # for the log: settings that have no effect, or not the one that was asked for
 
@@ -341,6 +342,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         log_format=logging.format(get),
         log_outputs=log_outputs,
         log_rotation=log_rotation,
+        extensive_metrics=get("metrics") == "extensive",
         tracing=tracing.resolve(get, warn),
         audit_log=os.path.abspath(get("audit-log")) if get("audit-log") else "",
         audit_log_reads=boolean("audit-log-reads", get),

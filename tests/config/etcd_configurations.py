@@ -371,6 +371,7 @@ VALUES = {
     "what kvorum always does in one way": Row(
         "--pre-vote=false --memory-mlock=false --unsafe-no-fsync --discovery-fallback=exit --metrics=extensive",
         says="--pre-vote has no effect",
+        means={"extensive_metrics": True},
     ),
     "gates add up": Row(
         "--feature-gates ' InitialCorruptCheck = 1 ,' --feature-gates=CompactHashCheck=T --compact-hash-check-time=1m",

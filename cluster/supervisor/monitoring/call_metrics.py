@@ -2,7 +2,9 @@
 
 As in etcd, each method has a series for every gRPC code from the start, because a rate needs a sample from before the
 first failure. etcd exports grpc_server_handling_seconds only with --metrics=extensive; kvorum always exports it for the
-methods that have been called.
+methods that have been called. etcd's critical alert etcdGRPCRequestsSlow therefore has data here that it lacks on etcd,
+and would fire for methods that are slow by nature. Those have a count and a sum, but no buckets. A lone +Inf bucket
+would distort every quantile over several methods.
 
 The per-method series are formatted by hand, because prometheus-client needs 20 ms for these thousand lines. The labels
 need no escaping: they are fixed method names and gRPC codes.
@@ -23,6 +25,7 @@ from cluster.runtime.call_counts import (
     LASTED_MS,
     RECEIVED,
     SENT,
+    SLOW_METHODS,
     STARTED,
     Counts,
 )
@@ -36,6 +39,12 @@ CODES = (
 """The gRPC codes by number, as etcd's metrics name them."""
 
 _BOUNDS = (*BOUNDS_SECONDS, "+Inf")
+_WITHOUT_BUCKETS = set(SLOW_METHODS) - {"Defragment", "Snapshot"}
+"""The methods that are slow by nature, whose latency has no histogram buckets unless --metrics is extensive.
+
+With buckets, they would trigger etcd's alert etcdGRPCRequestsSlow. Defragment and Snapshot keep theirs, because the
+alert excludes Defragment by name, and ignores streams such as Snapshot.
+"""
 _STREAM_APIS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 """The `API` label of etcd_network_server_stream_failures, for each method whose stream failures etcd counts.
 
@@ -79,8 +88,8 @@ def families(counts: Counts) -> Iterator[Metric]:
     yield failures
 
 
-def by_method(counts: Counts) -> str:
-    """The per-method series, in Prometheus's text format."""
+def by_method(counts: Counts, *, is_extensive: bool = False) -> str:
+    """The per-method series, in Prometheus's text format. `is_extensive`: every method has buckets."""
     rows = [(_labels(*key[1:]), row) for key, row in counts.items() if key[0] == "method"]
     parts = []
     for name, help, column in (
@@ -102,8 +111,9 @@ def by_method(counts: Counts) -> str:
             continue
         type, path = key
         labels = _labels(type, path)
-        buckets = zip(_BOUNDS, accumulate(row[LASTED]), strict=True)
-        parts += [f'{name}_bucket{{{labels},le="{bound}"}} {n}\n' for bound, n in buckets]
+        if is_extensive or path.rpartition("/")[2] not in _WITHOUT_BUCKETS:
+            buckets = zip(_BOUNDS, accumulate(row[LASTED]), strict=True)
+            parts += [f'{name}_bucket{{{labels},le="{bound}"}} {n}\n' for bound, n in buckets]
         parts.append(f"{name}_count{{{labels}}} {sum(row[LASTED])}\n{name}_sum{{{labels}}} {row[LASTED_MS] / 1000}\n")
     return "".join(parts)
 

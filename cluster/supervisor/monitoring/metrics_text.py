@@ -79,7 +79,8 @@ class NodeMetrics:
         # The library appends _total to counter names. etcd's counters without it are declared untyped and fixed here.
         text = generate_latest(families).replace(b" untyped\n", b" counter\n")
         native = call_metrics.native_by_method(native_calls.read(self._directory))
-        return text + (call_metrics.by_method(counts) + native).encode()
+        by_method = call_metrics.by_method(counts, is_extensive=self._config.extensive_metrics)
+        return text + (by_method + native).encode()
 
     def _from_metric_sets(self) -> Iterator[Metric]:
         """Yield the metrics that the processes write to their files. A series that cannot be read has the value 0."""

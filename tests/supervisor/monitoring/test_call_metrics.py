@@ -10,7 +10,7 @@ from cluster.supervisor.monitoring.call_metrics import by_method
 from kvorum import wire
 
 
-def test_every_method_that_was_called_has_buckets_a_count_and_a_sum() -> None:
+def test_methods_that_are_slow_by_nature_have_a_count_and_a_sum_but_no_buckets() -> None:
     row = [0] * (LASTED_MS + 1)
     row[ENDED.start] = 3
     row[LASTED.stop - 1] = 2
@@ -24,7 +24,9 @@ def test_every_method_that_was_called_has_buckets_a_count_and_a_sum() -> None:
     names = {one.path.rpartition("/")[2] for one in methods()}
     assert values("_count") == dict.fromkeys(names, 2)
     assert values("_sum") == dict.fromkeys(names, 30)
-    assert values("_bucket") == dict.fromkeys(names, 2), "the last bucket is the count"
+    assert names - values("_bucket").keys() == set(SLOW_METHODS) - {"Defragment", "Snapshot"}
+    assert set(values("_bucket").values()) == {2}, "the last bucket is the count"
+    assert by_method(counts, is_extensive=True).count('le="+Inf"') == len(counts)
 
 
 def test_methods_that_are_not_logged_as_slow_are_no_measure_of_latency_either() -> None:

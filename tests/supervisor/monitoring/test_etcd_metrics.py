@@ -37,6 +37,7 @@ def scrape(run_dir: Path) -> str:
         initial_corrupt_check=True,
         peer_source="",
         listen_metrics=(),
+        extensive_metrics=False,
     )
     return NodeMetrics(config, lambda: {"supervisor": os.getpid()}, dict).text().decode()
 
