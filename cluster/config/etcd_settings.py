@@ -224,9 +224,6 @@ def translate(name: str, text: str, given: str, warn: Warn, *, strict: bool) -> 
       strict: reject removed settings. False for etcd's variables and file, where etcd ignores them.
     """
     name = stable_name(name)
-    if name == "warning-unary-request-duration" and text == "true":  # earlier releases accepted the bare flag
-        warn(f"{given} has no effect without a duration")
-        return {}
     if name in BY_NAME or name in DEFAULTS:
         return {name: text}
     if name == "feature-gates":
