@@ -109,7 +109,7 @@ class Activity:
             calls=earlier.calls + current.calls,
             users=_busiest(earlier.users, current.users),
             addresses=_busiest(earlier.addresses, current.addresses),
-            timed=True,
+            timed=True,  # without it, kvorumctl 0.8.0 shows no times
         )
         self._replies.reply(caller, Result(0, self._keyspace.revision, response.SerializeToString()))
 

@@ -11,14 +11,11 @@ from kvorum._shared.overview.survey import Survey
 
 
 class Rates(NamedTuple):
-    """The load of one user or address: its calls per second, and the members' time that these use, in s per second.
-
-    `seconds` is None if only members of an older release, which do not measure time, have seen this caller.
-    """
+    """The load of one user or address: its calls per second, and the members' time that these use, in s per second."""
 
     name: bytes
     calls: float
-    seconds: float | None
+    seconds: float
 
 
 class Callers(NamedTuple):
@@ -49,7 +46,6 @@ def _ranked(counts: Iterable[tuple[pb.CallersResponse, pb.CallerCount]]) -> list
     seconds = defaultdict[bytes, float](float)
     for report, each in counts:
         calls[each.name] += each.calls / report.seconds
-        if report.timed:
-            seconds[each.name] += each.used_seconds / report.seconds
-    rates = [Rates(name, rate, seconds.get(name)) for name, rate in calls.items()]
-    return sorted(rates, key=lambda each: (-(each.seconds or 0), -each.calls, each.name))
+        seconds[each.name] += each.used_seconds / report.seconds
+    rates = [Rates(name, rate, seconds[name]) for name, rate in calls.items()]
+    return sorted(rates, key=lambda each: (-each.seconds, -each.calls, each.name))

@@ -255,7 +255,7 @@ def lag(one: pb.StatusResponse, survey: Survey) -> int:
 def _lag_seconds(one: Seen, survey: Survey) -> float:
     """The age of the oldest write that a member lacks, as the leader reports it.
 
-    0 if there is no leader, or if the leader does not report it, like etcd and kvorum 0.7.0.
+    0 if there is no leader, or if the leader does not report it, like etcd.
     """
     leader = survey.leader
     return 0.0 if leader is None else leader.metrics.get(f'kvorum_raft_peer_lag_seconds{{server_id="{one.id:x}"}}', 0.0)
@@ -284,7 +284,7 @@ _STRAIN = {
 }
 """The problem text and the remedy for each way in which a member can report that it stays slow or overloaded.
 
-The keys are the causes in cluster/apply/strain.py. Members before 0.3.0 report none.
+The keys are the causes in cluster/apply/strain.py.
 """
 
 
@@ -317,9 +317,9 @@ def _disks(survey: Survey) -> Iterator[Problem]:
     On the data disk, the space for a snapshot of the whole store does not count as spare. Nor does the reserve at which
     the member begins to refuse writes.
     """
-    for one, status in survey.answering:
-        headroom = one.metrics.get("kvorum_disk_headroom_bytes", math.inf)  # members before 0.3.0 do not report it
-        store = one.metrics.get("kvorum_store_size_bytes") or status.dbSize  # members before 0.7.0 do not report it
+    for one, _ in survey.answering:
+        headroom = one.metrics.get("kvorum_disk_headroom_bytes", math.inf)
+        store = one.metrics.get("kvorum_store_size_bytes", 0)
         for directory, snapshot, writable in (("data", store, headroom), ("wal", 0, math.inf)):
             free = disk_free(one, directory)
             if free is not None and min(free - snapshot, writable) < thresholds.DISK_SPARE_BYTES:

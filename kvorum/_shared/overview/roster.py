@@ -99,8 +99,7 @@ class _Node(NamedTuple):
     def instance(self) -> str:
         """An ID of the running node, which is the same at every address that leads to it. "" if it is unknown.
 
-        etcd and kvorum up to 0.5.0 have no instance id. For them, it is the name and the client URLs that the node
-        lists for itself.
+        etcd has no instance id. For it, this is the name and the client URLs that the node lists for itself.
         """
         if self.hello.instance_id:
             return self.hello.instance_id

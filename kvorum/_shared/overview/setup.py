@@ -1,5 +1,4 @@
-"""Reads what members report about their certificates and settings (cluster/apply/setup_facts.py). Members of earlier
-releases report less. Pure."""
+"""Reads what members report about their certificates and settings (cluster/apply/setup_facts.py). Pure."""
 
 from __future__ import annotations
 
@@ -16,14 +15,7 @@ def labelled(one: Seen, metric: str) -> Iterator[tuple[str, dict[str, str], floa
     """The full name, the labels and the value of each series of `metric` that the member `one` has reported."""
     for name, value in one.metrics.items():
         if name.startswith(f"{metric}{{"):
-            yield name, {label: _text(quoted) for label, quoted in _LABEL.findall(name)}, value
-
-
-def _text(quoted: str) -> str:
-    try:
-        return str(json.loads(quoted))
-    except ValueError:  # earlier releases escape nothing
-        return quoted[1:-1]
+            yield name, {label: json.loads(quoted) for label, quoted in _LABEL.findall(name)}, value
 
 
 def differences(members: Sequence[Seen]) -> Iterator[tuple[str, str]]:

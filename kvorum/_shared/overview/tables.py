@@ -181,7 +181,7 @@ def _member_row(now: Survey, change: Change) -> list[str]:
 
 
 def _combined_row(now: Survey, change: Change) -> list[str]:
-    """A member's row in View.combined. Members before 0.3.0 report neither their version nor their start time."""
+    """A member's row in View.combined."""
     one = change.now
     member = _member_row(now, change)
     version = next((labels.get("version") for _, labels, _ in setup.labelled(one, "kvorum_version")), None)
@@ -238,21 +238,18 @@ def _callers(title: str, rates: Sequence[Rates], total: float) -> Table:
     rows = []
     for name, calls, seconds in rates[:CALLERS_MAX]:
         share = calls / total if total else 0  # a long read can use time long after its call
-        rows.append((printable(name), number(calls), f"{share:.0%}", number(seconds and 1000 * seconds)))
+        rows.append((printable(name), number(calls), f"{share:.0%}", number(1000 * seconds)))
     return Table((title, "CALLS/s", "SHARE", "TIME ms/s"), rows)
 
 
 def _notes(now: Survey) -> list[str]:
     notes = []
     for one in now.members:
-        if one.callers is not None and one.callers.calls and not one.callers.timed:
-            notes.append(f"The time used at {one.name} is not included: it runs an older release.")
         if (error := one.callers_error) is None:
             continue
         if error.code is Code.PERMISSION_DENIED:
             return ["Only root sees the busiest users, addresses and prefixes."]
-        reason = "it runs an older release" if error.code is Code.UNIMPLEMENTED else error.text
-        notes.append(f"The callers of {one.name} are not included: {reason}.")
+        notes.append(f"The callers of {one.name} are not included: {error.text}.")
     return notes
 
 

@@ -19,7 +19,7 @@ Release = tuple[int, ...]
 def oldest_release(survey: Survey) -> tuple[str, list[str]]:
     """The oldest release that the cluster can go back to, and the names of the members that hold its format.
 
-    The release is "" if it is unknown: members before 0.7.0 do not report their format.
+    The release is "" if it is unknown, as with etcd.
     """
     # "now" is the oldest release that reads a member's present data, and "eventually" the oldest that reads it once no
     # member holds the format. A member holds it only if its release can still read every member's data.

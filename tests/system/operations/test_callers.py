@@ -12,7 +12,6 @@ import pytest
 
 import kvorum
 from kvorum import etcd_pb2 as pb
-from tests.releases import trees
 from tests.support.ctl import ctl
 from tests.support.curve_cluster import CurveCluster
 from tests.support.tls_files import TlsFiles
@@ -108,15 +107,3 @@ def test_users_of_certificates_and_curve_keys_are_named(tmp_path: Path) -> None:
             eventually(named)
         with pytest.raises(kvorum.errors.UserNotFound):  # the key names a user who does not exist
             keyed.busiest_callers()
-
-
-@pytest.mark.soak
-def test_top_works_with_a_member_of_an_older_release(tmp_path: Path) -> None:
-    cluster = trees.Versions(tmp_path, nodes=1)
-    cluster.source = trees.built(trees.BEFORE_SESSIONS)
-    with cluster:
-        endpoints = f"--endpoints={cluster.endpoint(0)}"
-        enable_auth(endpoints)
-        for user in ("root", "ada"):
-            top = endpoints, f"--user={user}:hush", "top", "--interval=10ms"
-            eventually(lambda top=top: b"it runs an older release" in ctl(*top)[1])  # type: ignore[misc]

@@ -93,37 +93,35 @@ def test_callers_are_summed_over_the_members_that_report_them() -> None:
     members[1].callers = pb.CallersResponse(
         seconds=10, calls=100, users=[ada], addresses=[{"name": b"::1", "calls": 60}]
     )
-    members[2].callers_error = errors.Unimplemented("unknown method 52")
+    members[2].callers_error = errors.Unavailable("no response")
     members[3].callers = pb.CallersResponse()  # it has just started
     survey = Survey(0xC1, members)
     shown = view(survey, survey)
-    assert shown.users.rows == [("ada", "30", "50%", "-"), (r"\x1b[2J\n", "24", "40%", "-")]
-    assert shown.addresses.rows == [("::1", "6", "10%", "-")]
-    assert list(top.lines(shown, 80, ""))[-1] == "The callers of n3 are not included: it runs an older release."
+    assert shown.users.rows == [("ada", "30", "50%", "0"), (r"\x1b[2J\n", "24", "40%", "0")]
+    assert shown.addresses.rows == [("::1", "6", "10%", "0")]
+    assert list(top.lines(shown, 80, ""))[-1] == "The callers of n3 are not included: no response."
     assert json.loads(json.dumps(report(survey, survey)))["callers"] == {
         "calls_per_second": 60,
         "users": [
-            {"name": "ada", "calls_per_second": 30, "used_seconds_per_second": None},
-            {"name": r"\x1b[2J\n", "calls_per_second": 24, "used_seconds_per_second": None},
+            {"name": "ada", "calls_per_second": 30, "used_seconds_per_second": 0},
+            {"name": r"\x1b[2J\n", "calls_per_second": 24, "used_seconds_per_second": 0},
         ],
-        "addresses": [{"name": "::1", "calls_per_second": 6, "used_seconds_per_second": None}],
+        "addresses": [{"name": "::1", "calls_per_second": 6, "used_seconds_per_second": 0}],
         "missing_members": ["n3"],
     }
 
 
-def test_callers_are_ranked_by_their_time_at_the_members_that_report_it() -> None:
-    members = [seen(1), seen(2), seen(3)]
+def test_callers_are_ranked_by_their_time() -> None:
+    members = [seen(1), seen(2)]
     lists, gets = pb.CallerCount(name=b"lists", calls=10, used_seconds=2), pb.CallerCount(name=b"gets", calls=90)
     gets.used_seconds = 0.01
     members[0].callers = pb.CallersResponse(seconds=5, calls=100, users=[lists, gets], timed=True)
     members[1].callers = pb.CallersResponse(seconds=10, calls=10, users=[lists], timed=True)
-    members[2].callers = pb.CallersResponse(seconds=5, calls=145, users=[{"name": b"old", "calls": 145}])
     survey = Survey(0xC1, members)
     shown = view(survey, survey)
-    assert shown.users.rows == [("lists", "3", "6%", "600"), ("gets", "18", "36%", "2"), ("old", "29", "58%", "-")]
-    assert shown.notes == ["The time used at n3 is not included: it runs an older release."]
+    assert shown.users.rows == [("lists", "3", "14%", "600"), ("gets", "18", "86%", "2")]
     users = json.loads(json.dumps(report(survey, survey)))["callers"]["users"]
-    assert [each["used_seconds_per_second"] for each in users] == [pytest.approx(0.6), 0.002, None]
+    assert [each["used_seconds_per_second"] for each in users] == [pytest.approx(0.6), 0.002]
 
 
 def test_a_long_read_is_shown_when_its_call_no_longer_counts() -> None:
