@@ -24,24 +24,31 @@ class _Supported(NamedTuple):
 
 _PRESENT = _Supported(version.FEATURE_LEVEL, max(formats.STORES))
 RELEASES = {
-    "0.3": _Supported(4, formats.STORE_DESCRIBED),
-    "0.4": _Supported(4, formats.STORE_DESCRIBED),
-    "0.5": _Supported(4, formats.STORE_DESCRIBED),
     "0.6": _Supported(5, formats.STORE_COMPRESSED),
     "0.7": _Supported(5, formats.STORE_COMPRESSED),
     "0.8": _Supported(5, formats.STORE_COMPRESSED),
     "0.9": _Supported(5, formats.STORE_COMPRESSED),
 }
-"""What each release supports, oldest first. 0.2 is missing, because it cannot read what a restore writes."""
+"""What each release supports, oldest first."""
+
+_TOO_OLD = ("0.1", "0.2", "0.3", "0.4", "0.5")
+"""The releases whose format this one cannot keep. They are refused, because the data would be converted for good."""
 
 _RELEASE = re.compile(r"v?(\d+\.\d+)(\.\d+)?", re.ASCII)
 
 
 def parse(text: str) -> str:
-    """Normalize 0.5, 0.5.0 or v0.5.0 to its key in RELEASES; "" stays "". Raises ConfigError."""
+    """Normalize 0.8, 0.8.0 or v0.8.0 to its key in RELEASES; "" stays "". Raises ConfigError."""
     if not text:
         return ""
     match = _RELEASE.fullmatch(text.strip())
+    if match and match[1] in _TOO_OLD:
+        raise ConfigError(
+            f"--compatible-with {match[1]}: kvorum {version.KVORUM} cannot keep the format of a release before 0.6. "
+            "Finish that upgrade first: with kvorum 0.8.0 on all members, remove the setting from each, and restart "
+            f"them one at a time. That cannot be undone. To keep the way back to {match[1]}, or to restore for that "
+            "release, stay with 0.8.0"
+        )
     if match is None or match[1] not in RELEASES:
         raise ConfigError(f"--compatible-with {text!r}: expected one of kvorum's releases {', '.join(RELEASES)}")
     return match[1]

@@ -160,7 +160,7 @@ class NodeConfig(NamedTuple):
     initial_backup_point: str = ""
     initial_backup_key_file: str = ""
     initial_backup_bump_revision: int = 0
-    compatible_with: str = ""  # a release such as "0.5" (cluster/config/compatibility.py); "": this one
+    compatible_with: str = ""  # a release such as "0.8" (cluster/config/compatibility.py); "": this one
     peer_source: str = ""  # the IP address of outgoing peer connections; "": any
     log_rotation: Rotation | None = None
     extensive_metrics: bool = False

@@ -244,7 +244,7 @@ SETTINGS: tuple[Setting, ...] = (
         "compatible-with",
         "",
         "RELEASE",
-        "an earlier release, such as 0.5, to which the cluster must be able to go back; the data keeps that release's "
+        "an earlier release, 0.6 or later, to which the cluster must be able to go back; the data keeps that release's "
         "formats until no member has the setting. A member whose data is already newer refuses to start",
     ),
     Setting(

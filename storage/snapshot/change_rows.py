@@ -24,13 +24,12 @@ class ChangeRows:
     """Writes the rows of changes to an engine, in batches. Call the methods in the order of the changes.
 
     `swept` is the revision of the last finished compaction: only changes from there on are listed for the next one to
-    visit. The first large value raises the store's format to `newest_format`, which is 6 or later.
+    visit.
     """
 
-    def __init__(self, engine: Engine, swept: int, newest_format: int = formats.STORE_COMPRESSED) -> None:
+    def __init__(self, engine: Engine, swept: int) -> None:
         self._engine = engine
         self._swept = swept
-        self._newest_format = newest_format
         self._batch = Batch()
         self._visits: list[row_keys.Visit] = []
         self._ending: dict[int, int] = {}  # the revision of each range tombstone that has ended a lease, by lease
@@ -47,8 +46,8 @@ class ChangeRows:
 
     def put(self, main: int, sub: int, key: bytes, kv: bytes, lease: int, version: int) -> None:
         event = protobuf.put_event(kv)
-        if len(event) >= row_keys.LARGE_BYTES and self.format < self._newest_format:
-            self.format = self._newest_format
+        if len(event) >= row_keys.LARGE_BYTES and self.format < formats.STORE_COMPRESSED:
+            self.format = formats.STORE_COMPRESSED
             self._engine.share_values(self.format)
         self._batch.put(b"k" + key, kv)
         self.size += len(kv)

@@ -21,7 +21,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged
-from storage import formats, protobuf, row_keys, store_state
+from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
 from storage.keyspace import Keyspace
 from storage.log.entry import RESTORED
@@ -42,7 +42,7 @@ class Replay:
     """Applies the changes of a change feed to a restored store. The methods raise Damaged for a change that cannot
     follow the earlier ones."""
 
-    def __init__(self, engine: Engine, restored: restore.Found, newest_format: int = formats.STORE_COMPRESSED) -> None:
+    def __init__(self, engine: Engine, restored: restore.Found) -> None:
         self._engine = engine
         self._restored = restored
         keyspace = Keyspace(engine)
@@ -52,7 +52,7 @@ class Replay:
         self._hashable = keyspace.compacted  # the oldest compaction revision for which HashKV can still be computed
         self._granted = keyspace.leases.granted
         self._remaining = keyspace.leases.remaining
-        self._rows = ChangeRows(engine, 0, newest_format)
+        self._rows = ChangeRows(engine, 0)
         self._rows.size = self._size_after_sweep = keyspace.state.size
         self._rows.format = keyspace.state.format
         self._sub = 0  # the sub-revision of the next event of `revision`

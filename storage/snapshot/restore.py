@@ -32,7 +32,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database, Entry
-from storage import formats, protobuf, row_keys, store_state
+from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
 from storage.log.entry import RESTORED
 from storage.mvcc.range_tombstones import tombstone_of
@@ -66,7 +66,6 @@ def restore(
     bump: int = 0,
     mark_compacted: bool = False,
     with_alarms: bool = True,
-    newest_format: int = formats.STORE_COMPRESSED,
     progress: Callable[[int], None] = lambda changes: None,
 ) -> Found:
     """Fill an empty engine from a snapshot, in one pass over the snapshot's keys.
@@ -75,7 +74,6 @@ def restore(
       bump: added to the snapshot's revision.
       mark_compacted: the store counts as compacted at its revision, so nothing older can be read or watched.
       with_alarms: the snapshot's alarms are active in the store.
-      newest_format: the format of a store with large values. It decides whether they are compressed.
       progress: called after each batch with the number of changes written.
     Raises Damaged if the snapshot holds data that neither etcd nor kvorum writes. The engine is then partly filled.
     """
@@ -87,7 +85,7 @@ def restore(
         swept = max(finished, 0)
         compacted = max(scheduled, finished)
         granted = _leases(snapshot, engine)
-        rows = ChangeRows(engine, swept, newest_format)
+        rows = ChangeRows(engine, swept)
         newest = _changes(snapshot, rows, compacted, granted, progress)
         rows.attach_keys(granted)
         if with_alarms:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.cli import check
-from cluster.config import node
+from cluster.config import compatibility, node
 from cluster.datadir.data_dir import DataDir
 from native.segments import lib
 from storage import formats, row_keys, store_state
@@ -48,21 +48,25 @@ def checked(directory, release=""):
     return code
 
 
-@pytest.mark.parametrize(("format", "release"), [(2, ""), (6, "0.5"), (7, "0.6"), (7, "")])
+@pytest.mark.parametrize(("format", "release"), [(2, ""), (6, "0.6"), (7, "0.6"), (7, "")])
 def test_a_store_that_opens_or_migrates_passes(store, tmp_path, capsys, format, release):
     write(store, format)
     assert checked(tmp_path, release) == 0
     assert "format" not in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(
-    ("format", "release", "reason"),
-    [(max(formats.STORES) + 1, "", "a newer version"), (1, "", "no release"), (7, "0.5", "comes too late")],
-)
-def test_another_store_fails(store, tmp_path, capsys, format, release, reason):
+@pytest.mark.parametrize(("format", "reason"), [(max(formats.STORES) + 1, "a newer version"), (1, "no release")])
+def test_another_store_fails(store, tmp_path, capsys, format, reason):
     write(store, format)
-    assert checked(tmp_path, release) == 64
+    assert checked(tmp_path) == 64
     assert reason in capsys.readouterr().err
+
+
+def test_a_store_that_is_newer_than_the_setting_fails(store, tmp_path, capsys, monkeypatch):
+    monkeypatch.setitem(compatibility.RELEASES, "0.6", compatibility.RELEASES["0.6"]._replace(store_format=6))
+    write(store, 7)
+    assert checked(tmp_path, "0.6") == 64
+    assert "comes too late" in capsys.readouterr().err
 
 
 def test_a_newer_wal_fails(store, tmp_path, capsys):

@@ -28,8 +28,15 @@ def configured(request, tmp_path):
     return resolve
 
 
-def test_the_member_publishes_the_level_of_that_release(configured):
-    assert Node(configured("0.5")).publication.feature_level == 4
+def test_the_member_publishes_the_level_of_that_release(configured, monkeypatch):
+    monkeypatch.setitem(compatibility.RELEASES, "0.6", compatibility.RELEASES["0.6"]._replace(feature_level=4))
+    assert Node(configured("0.6")).publication.feature_level == 4
+
+
+@pytest.mark.parametrize("text", ["0.1", "0.2", "0.3", "0.4", "0.5"])
+def test_a_release_before_compression_is_refused_with_the_step(configured, text):
+    with pytest.raises(ConfigError, match=r"Finish that upgrade first: with kvorum 0\.8\.0 on all members"):
+        configured(text)
 
 
 @pytest.mark.parametrize("text", ["0.10", "0.50"])
@@ -38,12 +45,12 @@ def test_a_release_is_not_a_number(configured, text):
         configured(text)
 
 
-@pytest.mark.parametrize("text", ["0.5.0", "v0.5.0", "v0.5", "0.5.1"])
+@pytest.mark.parametrize("text", ["0.8.0", "v0.8.0", "v0.8", "0.8.1"])
 def test_spellings(text):
-    assert compatibility.parse(text) == "0.5"
+    assert compatibility.parse(text) == "0.8"
 
 
-@pytest.mark.parametrize("text", ["0.2", "3.6", "5", "0.5x", "previous", " "])
+@pytest.mark.parametrize("text", ["v0.5.0", "3.6", "5", "0.5x", "previous", " "])
 def test_other_values_are_refused(text):
     with pytest.raises(ConfigError):
         compatibility.parse(text)

@@ -13,7 +13,7 @@ import pytest
 
 from cluster.cli import main
 from cluster.config.node import resolve
-from cluster.datadir import data_dir, files, member_file
+from cluster.datadir import data_dir
 from cluster.datadir.restore import from_snapshot, space, store_size
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
@@ -135,24 +135,13 @@ def backup_of(disks: Disks, kind: str, ratio: int) -> Path:
 
 
 @pytest.mark.parametrize(("kind", "ratio"), [("file", 3), ("archived snapshot", 20), ("archived changes", 100)])
-def test_only_a_restore_for_an_earlier_release_needs_the_uncompressed_size(disks: Disks, kind: str, ratio: int) -> None:
+def test_a_restore_needs_only_the_compressed_size(disks: Disks, kind: str, ratio: int) -> None:
     source = backup_of(disks, kind, ratio)
-    data = disks.root / "a/data"
-
-    def restored(format: int, *flags: str) -> object:
-        code, message = disks.restore(source, *flags)
-        assert code == 0, message
-        with closing(RocksEngine(data / "store")) as engine:
-            assert Keyspace(engine).state.format == format
-            content = list(engine.scan(b"k", b"l"))
-        identity = member_file.read(str(data), files.MEMBER)
-        shutil.rmtree(data)
-        return identity.snapshot_id, content
-
     disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 1.5 * 4 / ratio + 0.5
-    compressed = restored(formats.STORE_COMPRESSED)
-    disks.mebibytes["a"] = disks.refused(source, "--compatible-with=0.5")
-    assert restored(formats.STORE_DESCRIBED, "--compatible-with=0.5") == compressed
+    code, message = disks.restore(source)
+    assert code == 0, message
+    with closing(RocksEngine(disks.root / "a/data/store")) as engine:
+        assert Keyspace(engine).state.format == formats.STORE_COMPRESSED
 
 
 def test_a_refusal_comes_before_the_first_write_and_its_amount_is_enough(disks: Disks, monkeypatch) -> None:

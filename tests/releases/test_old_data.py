@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import socket
+import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -20,7 +22,7 @@ from storage.sizes.disk import SEGMENT_BYTES
 from tests.releases import archives, contents, format_5, trees
 from tests.releases.archives import FIRST, RELEASES, WITH_SESSIONS
 from tests.releases.contents import call
-from tests.system.harness.cluster import SMALL_SEGMENTS, Cluster, eventually
+from tests.system.harness.cluster import ROOT, SMALL_SEGMENTS, Cluster, eventually
 
 
 class Upgraded(Cluster):
@@ -62,11 +64,21 @@ def expect_recorded(cluster: Cluster, node: int, release: str, name: str) -> Non
 @pytest.mark.soak(except_for=[trees.NEWEST[:7]])
 @pytest.mark.parametrize("release", RELEASES)
 def test_killed_cluster_keeps_its_data(tmp_path: Path, release: str) -> None:
+    """This is the upgrade with all members stopped."""
     with recorded(release, "killed", tmp_path) as cluster, cluster:
         for node in range(3):
             expect_recorded(cluster, node, release, "killed")
             peers = cluster.data_dir(node) / "peers.json"  # by which a member that loses its log is refused
             eventually(lambda peers=peers: len(json.loads(peers.read_text())) == 2, what="the ids of the peers' logs")
+        value = bytes(5000)
+        for node in range(3):
+            call(cluster, node, Method.PUT, key=b"upgraded", value=value)
+        for node in range(3):
+            (stored,) = call(cluster, node, Method.RANGE, key=b"upgraded").kvs
+            assert (stored.value, stored.version) == (value, 3)
+            eventually(lambda node=node: re.search("(has format|to) 7, which", cluster.log(node)), what="format 7")
+            assert "rolling upgrade" not in cluster.log(node)
+        assert len({call(cluster, node, Method.HASH_KV, revision=stored.mod_revision).hash for node in range(3)}) == 1
 
 
 @pytest.mark.integration(except_every=7)
@@ -112,6 +124,18 @@ def test_backup_archive_restores(tmp_path: Path, release: str, kind: str, point:
         assert from_archive.main(cluster.settings_of(0), str(old / kind), keys, flags, from_snapshot.Options()) == 0
         with cluster:
             assert contents.data(cluster, 0) == expected
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("name", "source"), [("stopped", "backup/snapshot.db"), ("backup", "plain")])
+def test_restore_for_a_release_before_compression_is_refused(tmp_path: Path, name: str, source: str) -> None:
+    archives.unpack(trees.NEWEST[:7], name, tmp_path / "old", whole_segments=False)
+    arguments = ["snapshot", "restore", f"old/{source}", "--data-dir=data", "--compatible-with=0.5"]
+    command = [*trees.python(ROOT), "-m", "cluster.cli.main", *arguments]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == Exit.USAGE
+    assert "to restore for that release, stay with 0.8.0" in done.stderr
+    assert not (tmp_path / "data").exists()
 
 
 @pytest.mark.integration

@@ -28,7 +28,6 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.config import compatibility
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.datadir import data_dir
@@ -151,7 +150,6 @@ def restore_reading(
             store,
             scratch,
             options,
-            compatible_with=config.compatible_with,
             bump_base=base,
             inspect=inspect,
             compresses_copy=space.needs_compressed_copy(size),
@@ -188,7 +186,6 @@ def build(
     scratch: Path,
     options: Options,
     *,
-    compatible_with: str = "",
     bump_base: int | None = None,
     inspect: Callable[[Database], None] = lambda snapshot: None,
     compresses_copy: bool = False,
@@ -199,7 +196,6 @@ def build(
     A copy of the snapshot is kept in the directory `scratch` while it is loaded.
 
     Args:
-      compatible_with: the release that must be able to open the store.
       bump_base: the revision to which the bump is added, by default the point's.
       inspect: called with the snapshot before it is loaded.
       compresses_copy: whether the temporary copy of the snapshot is compressed.
@@ -210,12 +206,10 @@ def build(
     with reading.snapshot(scratch, partial(progress.bar, "Reading"), compresses=compresses_copy) as snapshot:
         inspect(snapshot)
         snapshot.begin_last_pass()
-        found = restore.fill(
-            store, snapshot, Options(), compatible_with, with_alarms=False, saves_space=is_space_tight()
-        )
+        found = restore.fill(store, snapshot, Options(), with_alarms=False, saves_space=is_space_tight())
     first = found.revision
     with closing(RocksEngine(store)) as engine, progress.bar("Replaying") as show:
-        replay = Replay(engine, found, compatibility.store_format(compatible_with))
+        replay = Replay(engine, found)
         with closing(reading.changes()) as changes:
             for change in changes:
                 if not change.events:

@@ -53,7 +53,6 @@ def import_etcd(config: NodeConfig) -> None:
                 Path(config.store_dir),
                 snapshot_file.database(file),
                 from_snapshot.Options(),
-                config.compatible_with,
                 saves_space=space.is_tight(),
             )
             space.confirm()

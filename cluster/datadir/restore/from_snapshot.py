@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.config import compatibility, node
+from cluster.config import node
 from cluster.config.node import NodeConfig
 from cluster.datadir import access, attempts, files, member_file, places
 from cluster.datadir.data_dir import UnusableDataDir
@@ -140,9 +140,7 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
         space = Space(config, is_manual=not options.is_automatic)
         space.expect(database)
         with space.explained(), target_dirs.restoring(config, snapshot_id, is_automatic=options.is_automatic):
-            found = fill(
-                Path(config.store_dir), database, options, config.compatible_with, saves_space=space.is_tight()
-            )
+            found = fill(Path(config.store_dir), database, options, saves_space=space.is_tight())
             if options.new_lease_ids:
                 replace_lease_ids(config, checksum)
             space.confirm()
@@ -206,13 +204,11 @@ def fill(
     store: Path,
     database: Database,
     options: Options,
-    compatible_with: str = "",
     *,
     with_alarms: bool = True,
     saves_space: bool = False,
 ) -> restore.Found:
-    """Load `database` into a new store in the directory `store`, in a format that the release `compatible_with` can
-    open. Returns the store's revision and counts.
+    """Load `database` into a new store in the directory `store`. Returns the store's revision and counts.
 
     Without `with_alarms`, the snapshot's alarms are left out.
 
@@ -228,7 +224,6 @@ def fill(
                 bump=options.bump_revision,
                 mark_compacted=options.mark_compacted,
                 with_alarms=with_alarms,
-                newest_format=compatibility.store_format(compatible_with),
                 progress=lambda changes: show(database.walked, 1, f"{changes} changes"),
             )
         engine.flush()

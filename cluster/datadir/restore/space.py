@@ -20,7 +20,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from cluster.config import compatibility
 from cluster.config.node import NodeConfig
 from cluster.datadir.etcd import etcd_files
 from cluster.datadir.restore.store_size import Bounds, StoreSize, estimate
@@ -28,7 +27,6 @@ from cluster.runtime import log
 from kvorum._shared.backup import snapshot_file
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.filesystem import exists, free_bytes, is_file
-from storage import formats
 from storage.log.wal import node_segment_bytes
 from storage.migrations.detection import segments
 from storage.sizes.disk import COMPACTION_BYTES, DiskSizes, rewrite_bytes
@@ -64,7 +62,6 @@ class Space:
         self._sizes = disk_sizes(self._store)
         self._needs_writes = not is_manual or bool(etcd_files.entries(Path(config.data_dir)))
         self._free = self._measure_free()
-        self._compresses = compatibility.store_format(config.compatible_with) >= formats.STORE_COMPRESSED
         self._upper = StoreSize(0, 0)
 
     def expect_download(self, size: int) -> None:
@@ -89,7 +86,7 @@ class Space:
         space could be short. Also raises Damaged."""
         rough = Bounds(StoreSize(0, 0), StoreSize(_GROWTH_MAX * snapshot.size, 0))
         is_ample = self._free >= self._advised(rough.upper, self._sizes)
-        self._expect(rough if is_ample else estimate(snapshot, compresses=self._compresses))
+        self._expect(rough if is_ample else estimate(snapshot))
 
     def is_tight(self) -> bool:
         """Whether the store might not fit, going by the upper bound of its size."""

@@ -42,11 +42,10 @@ class Bounds(NamedTuple):
     upper: StoreSize
 
 
-def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
+def estimate(snapshot: Database) -> Bounds:
     """Bounds for the size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged.
 
     The effect of compression is estimated from samples, so the bounds are likely to hold, but not certain.
-    `compresses` says that the store's format compresses large values. Otherwise they count with their full size.
     """
     changes = 0
     large_changes = 0
@@ -74,15 +73,14 @@ def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
         if len(stored) >= LARGE_BYTES:
             large_changes += 1
             large_bytes += len(stored)
-            if compresses:
-                blobs.add(stored)
+            blobs.add(stored)
         else:
             small_bytes += len(stored)
             compression.add(stored)
     # At best, each small value is stored once and compressed. At worst, it is stored twice, uncompressed: in the key's
     # history, and as its latest value. Large values are stored once, in blob files.
     least = int(small_bytes * compression.ratio())
-    least_blobs, most_blobs = blobs.bounds(large_bytes) if compresses else (large_bytes, large_bytes)
+    least_blobs, most_blobs = blobs.bounds(large_bytes)
     lower = StoreSize(least + changes * _ROW_BYTES_MIN, least_blobs, large_bytes)
     blob_headers = large_changes * 2 * _ROW_BYTES_MAX
     most = 2 * small_bytes + key_bytes + changes * _ROW_BYTES_MAX + _EMPTY_STORE_BYTES

@@ -172,13 +172,12 @@ def test_an_import_names_the_space_with_which_writes_work(tmp_path):
             assert len(api.keys()) == 31
 
 
-@pytest.mark.parametrize(("release", "is_compressed"), [("", True), ("0.5", False)])
-def test_an_import_compresses_unless_an_earlier_release_must_read_it(tmp_path, release, is_compressed):
+def test_an_import_compresses(tmp_path):
     with running("3.5", tmp_path / "data") as api:
         api.put("large", "x" * 100_000)
-    start(data_dir=tmp_path / "data", compatible_with=release)
+    start(data_dir=tmp_path / "data")
     (blob,) = tmp_path.glob("data/store/*.blob")
-    assert (blob.stat().st_size < 100_000) == is_compressed
+    assert blob.stat().st_size < 100_000
 
 
 def test_one_member_of_three_is_imported_only_explicitly(tmp_path):

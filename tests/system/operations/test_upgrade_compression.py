@@ -1,13 +1,13 @@
-"""The upgrade from 0.5.0 changes the store's format and HashKV, but only with its last member."""
+"""0.8.0 with `compatible-with` 0.5 holds back the store's format and HashKV, until no member has the setting."""
 
 import json
 import subprocess
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from cluster.cli import local
+from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.engine import blob_files
@@ -19,6 +19,14 @@ from tests.system.harness.commands import kvorumctl
 pytestmark = pytest.mark.soak
 
 VALUE_BYTES = 5000
+HELD = {"compatible-with": "0.5"}
+
+
+class Holding(trees.Versions):
+    """Its members of 0.8.0 have the setting."""
+
+    def command(self, node, arguments):
+        return super().command(node, arguments if self.source == ROOT else [*arguments, "--compatible-with=0.5"])
 
 
 def compressed(cluster, node):
@@ -39,8 +47,8 @@ def expect_no_alarm(cluster):
 
 
 def test_snapshots_pass_in_both_directions_and_compression_begins_with_the_last_member(tmp_path: Path) -> None:
-    earlier = trees.built(trees.BEFORE_COMPRESSION)
-    cluster = trees.Versions(tmp_path / "cluster", 3, catch_up.SETTINGS | {"corrupt-check-time": "1s"})
+    earlier = trees.built(trees.NEWEST)
+    cluster = Holding(tmp_path / "cluster", 3, catch_up.SETTINGS | {"corrupt-check-time": "1s"})
     cluster.source = earlier
 
     def restart_behind(node, source, word):
@@ -69,19 +77,10 @@ def test_snapshots_pass_in_both_directions_and_compression_begins_with_the_last_
         summed, ordered = (cluster.request(0, Method.HASH_KV, pb.HashKVRequest(ordered=old)) for old in (False, True))
         assert summed.hash != ordered.hash
 
-        assert cluster.stop(1) == 0
-        cluster.source = earlier
-        cluster.start(1, wait=False)
-        assert cluster.wait(1) != 0
-        assert "written by a newer version" in cluster.log(1)
-        cluster.source = ROOT
-        cluster.start(1)
-        catch_up.expect_same_contents(cluster)
-
 
 def test_an_idle_cluster_changes_its_format_with_the_last_member(tmp_path: Path) -> None:
-    cluster = trees.Versions(tmp_path / "cluster", 1)
-    cluster.source = trees.built(trees.BEFORE_COMPRESSION)
+    cluster = Holding(tmp_path / "cluster", 1)
+    cluster.source = trees.built(trees.NEWEST)
 
     def format_on_disk():
         return json.loads(subprocess.check_output(cluster.command(0, ["formats", str(cluster.data_dir(0))])))["store"]
@@ -96,76 +95,36 @@ def test_an_idle_cluster_changes_its_format_with_the_last_member(tmp_path: Path)
         assert compressed(cluster, 0) == {True}
 
 
-def test_compatible_with_keeps_the_way_back_open_until_the_last_member_loses_it(tmp_path: Path) -> None:
-    earlier = trees.built(trees.BEFORE_COMPRESSION)
-    held = {"compatible-with": "0.5"}
-    cluster = trees.Versions(tmp_path / "cluster", 3, catch_up.SETTINGS | {"corrupt-check-time": "1s"})
-    cluster.source = earlier
+def test_the_setting_is_refused_before_the_data_is_touched_and_the_step_works(tmp_path: Path) -> None:
+    step = "with kvorum 0.8.0 on all members, remove the setting from each, and restart them one at a time"
+    cluster = trees.Versions(tmp_path / "cluster", 3, HELD | {"corrupt-check-time": "1s"})
+    cluster.source = earlier = trees.built(trees.NEWEST)
 
-    def restart(node, source, settings=None):
-        assert cluster.stop(node) == 0
-        cluster.source = source
-        cluster.start(node, settings=settings)
-        cluster.request(node, Method.PUT, pb.PutRequest(key=b"%d" % node, value=bytes(VALUE_BYTES)))
-
-    def expect_health(text, *flags):
-        eventually(lambda: text in kvorumctl(cluster.endpoint(0), "check", "health", *flags).out, what=text)
+    def files():
+        return {path: path.stat().st_ctime_ns for path in cluster.data_dir(0).rglob("*")}
 
     with cluster:
-        restart(0, ROOT, held)
-        expect_health("(now: node1, node2, node3)")
-        restart(1, ROOT, held)
-        assert cluster.stop(2) == 0
-        catch_up.fill(cluster, "held", size=VALUE_BYTES, compressible=True)
-        catch_up.shorten_logs(cluster, 0, 1)
-        cluster.start(2)  # without the setting
-        eventually(lambda: catch_up.received(cluster, 2) > 0, what="a snapshot")
-        expect_no_alarm(cluster)
-        assert [compressed(cluster, node) for node in range(3)] == [{False}] * 3
-        expect_health("can go back to kvorum 0.5")
-        expect_health("compatible-with differs")
-
-        for node in range(3):
-            restart(node, earlier)
-        expect_no_alarm(cluster)
-
-        restart(0, ROOT, held)
-        restart(1, ROOT)
-        restart(2, ROOT)
-        assert "format 6 to 7" not in cluster.log(2)
-        restart(0, ROOT)
-        eventually(lambda: all("changed from format 6 to 7" in cluster.log(node) for node in range(3)))
-        expect_health('"can_go_back_to":"0.6"', "-w", "json")
-
-        check = cluster.command(1, [*local.arguments(cluster.places, cluster.places[1], held), "--check"])
-        eventually(lambda: "comes too late" in subprocess.run(check, capture_output=True, text=True).stderr)
-        assert cluster.stop(1) == 0
-        cluster.start(1, settings=held, wait=False)
-        assert cluster.wait(1) == 64
-        assert "comes too late" in cluster.log(1)
-
-
-def test_a_new_cluster_with_the_setting_goes_back(tmp_path: Path) -> None:
-    earlier = trees.built(trees.BEFORE_COMPRESSION)
-    with trees.Versions(tmp_path / "cluster", 1, {"compatible-with": "0.5"}) as cluster:
         cluster.request(0, Method.PUT, pb.PutRequest(key=b"a", value=bytes(VALUE_BYTES)))
-        assert compressed(cluster, 0) == {False}
         assert cluster.stop(0) == 0
+        before = files()
+        cluster.source = ROOT
+        check = cluster.command(0, [*local.arguments(cluster.places, cluster.places[0], HELD), "--check"])
+        checked = subprocess.run(check, capture_output=True, text=True)
+        assert checked.returncode == Exit.USAGE
+        assert step in checked.stderr
+        cluster.start(0, wait=False)
+        assert cluster.wait(0) == Exit.USAGE
+        assert step in cluster.log(0)
+        assert files() == before
+
         cluster.source = earlier
-        del cluster.settings["compatible-with"]
         cluster.start(0)
+        del cluster.settings["compatible-with"]
+        for cluster.source in (earlier, ROOT):
+            for node in range(3):
+                assert cluster.stop(node) == 0
+                cluster.start(node)
+            eventually(lambda: all("changed from format 6 to 7" in cluster.log(node) for node in range(3)))
         assert cluster.request(0, Method.RANGE, pb.RangeRequest(key=b"a")).kvs[0].value == bytes(VALUE_BYTES)
-
-
-def test_a_member_that_gets_newer_data_than_its_setting_serves_and_reports_it(tmp_path: Path) -> None:
-    with closing(trees.Versions(tmp_path / "cluster", 3, {"corrupt-check-time": "1s"})) as cluster:
-        for node in range(2):
-            cluster.start(node, wait=False)
-        cluster.await_ready()
-        cluster.request(0, Method.PUT, pb.PutRequest(key=b"a", value=bytes(VALUE_BYTES)))
-        cluster.start(2, settings={"compatible-with": "0.5"})
-        eventually(lambda: "will refuse its next start" in cluster.log(2))
-        health = kvorumctl(cluster.endpoint(0), "check", "health")
-        assert "node3: It has compatible-with 0.5, but its data is already newer" in health.out
-        assert "can go back to kvorum 0.6." in health.out
         expect_no_alarm(cluster)
+        assert '"can_go_back_to":"0.6"' in kvorumctl(cluster.endpoint(0), "check", "health", "-w", "json").out

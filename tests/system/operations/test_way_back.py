@@ -15,7 +15,7 @@ import pytest
 import kvorum
 from cluster.cli import local
 from tests.conftest import environment
-from tests.datadir.databases import database, value
+from tests.datadir.databases import value
 from tests.releases import trees
 from tests.support.backup_agents import await_backup
 from tests.support.children import Child
@@ -37,10 +37,10 @@ def ctl(source: Path, cluster: Cluster, *words: str) -> list[str]:
     return [*trees.python(source), "-m", "kvorum.ctl.main", *flags, *words]
 
 
-def restore(source: Path, backup: Path, cluster: Cluster, node: int, *flags: str) -> None:
+def restore(source: Path, backup: Path, cluster: Cluster, node: int) -> None:
     names = ("--name=", "--data-dir=", "--initial-cluster=", "--initial-cluster-token=", "--initial-advertise-peer")
     own = [flag for flag in local.arguments(cluster.places, cluster.places[node], {}) if flag.startswith(names)]
-    command = [*trees.python(source), "-m", "cluster.cli.main", "snapshot", "restore", str(backup), *own, *flags]
+    command = [*trees.python(source), "-m", "cluster.cli.main", "snapshot", "restore", str(backup), *own]
     subprocess.run(command, env=environment(), check=True, timeout=HANG_SECONDS)
 
 
@@ -136,13 +136,3 @@ def test_a_cluster_goes_back_and_forth_under_writes_with_its_archive(tmp_path: P
     restore(ROOT, archive, restored, 1)
     with restored:
         check_members(restored, writes, lease.id, users)
-
-
-def test_a_restore_for_a_release_without_compression(tmp_path: Path) -> None:
-    backup = tmp_path / "backup.db"
-    backup.write_bytes(database(5, value_bytes=5000, ratio=10))
-    cluster = trees.Versions(tmp_path / "cluster", 1)
-    cluster.source = trees.built(trees.BEFORE_COMPRESSION)
-    restore(ROOT, backup, cluster, 0, "--skip-hash-check", "--compatible-with=0.5")
-    with cluster, kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
-        assert {content for content, _ in client.get_all()} == {value(number, 5000, 10) for number in range(5)}
