@@ -138,10 +138,6 @@ class Keyspace:
             tombstone for tombstone in self.tombstones.all if not deleted_keys.is_listed(engine, tombstone)
         ]
         self._listing: Iterator[tuple[Batch, bool]] | None = None  # the remaining steps for _unlisted[0]
-        self.lease_sweeps = int(self.sweeping)
-        """A counter that increases whenever the sweep may have processed the range tombstone of a revoked lease. While
-        earlier releases sweep such a tombstone, their hashes can be wrong, so the corruption check ignores them for a
-        while after each increase (cluster/apply/corruption.py)."""
         self.key_counts = KeyCounts(engine)
         self.key_counts.restore(self.state)
         self._recent = RecentKeys(self.state.revision)
@@ -444,8 +440,6 @@ class Keyspace:
             self.tombstones.uncovered = {}
         if step.tombstone is not None:
             self.tombstones.remove(step.tombstone)
-            if step.tombstone.lease:
-                self.lease_sweeps += 1
         return True
 
     def _clean(self, tombstone: RangeTombstone) -> bool:

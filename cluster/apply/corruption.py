@@ -11,8 +11,6 @@ another hash is corrupt. Without such a majority the correct hash is unknown, an
 HashKV covers the history. A report also has checksums of the current keys, the leases, the lease index and the client
 sessions, which are compared in the same way, and a flag that is set if the member's current keys contradict its own
 history or counts. These describe the store exactly as of the requesting entry, because apply ends its batch there.
-Members of older releases report only HashKV. Their hash is temporarily wrong while they *sweep* the revocation of a
-very large lease, that is, delete its keys' rows after a compaction. So it is ignored around such a sweep.
 
 The leader raises a CORRUPT alarm for each corrupt member. The cluster then refuses all changes, and the member refuses
 reads of its data (cluster/apply/reads/reader.py). An operator removes the member, adds it again with an empty disk, and
@@ -41,14 +39,12 @@ from storage.mvcc.reads import Steps
 from storage.state.alarms import CORRUPT
 from storage.state.hashes import SUM_LEVEL
 
-SWEEP_SECONDS = 600
-"""How much longer than this member another member may need to sweep the revocation of a very large lease."""
 _SUMMED = -3
 """The constant with which a report marks its hash as the order-independent kind of HashKV, not the ordered kind.
 
 Such a report has `compact_revision` = _SUMMED - the real compaction revision, a value that no report of an ordered hash
 has. Every release compares only reports with equal compaction revisions. So the two kinds are never compared, and a
-member that has gone back to 0.5.0 raises no false alarm.
+check that runs while the feature level changes raises no false alarm.
 """
 
 
@@ -121,8 +117,6 @@ class CorruptionCheck:
         self._entry = 0  # the index of the entry that requested it
         self._reports: dict[int, pb.HashCheck] = {}
         self._steps: Steps[None] | None = None
-        self._lease_sweeps = 0  # Keyspace.lease_sweeps, as last seen
-        self._ignore_older_until = 0.0  # until this time, ignore the hashes of older releases
 
     @property
     def busy(self) -> bool:
@@ -133,7 +127,6 @@ class CorruptionCheck:
         """Propose a check if one is due: the periodic one on the leader, or the initial one after `recovering`."""
         raft = self._raft
         now = self._clock()
-        self._note_sweeps()
         due = False
         if self.busy:  # a new check would abort this one, so a large store might never be checked
             self._next_at = now + self._seconds
@@ -162,8 +155,7 @@ class CorruptionCheck:
                 self._entry = self._keyspace.applied[0]
                 self._steps = self._hash_and_report(revision, self._entry)
                 self.turn()
-            # A report for the current check. Older releases do not name the entry, so theirs has 0.
-            elif check.hash_revision == self._revision and check.entry in (0, self._entry):
+            elif check.hash_revision == self._revision and check.entry == self._entry:  # a report for the current check
                 self._reports[member] = check
                 if len(self._reports) == len(members(self._keyspace.membership.configuration)):
                     self._compare()
@@ -208,28 +200,11 @@ class CorruptionCheck:
         )
         self._raft.propose(Method.HASH_CHECK, check)
 
-    def _note_sweeps(self) -> None:
-        """Ignore the hashes of older releases for the next SWEEP_SECONDS, if the revocation of a very large lease is
-        being swept, or was since the last call."""
-        keyspace = self._keyspace
-        pending = keyspace.sweeping and any(
-            tombstone.lease and tombstone.main < keyspace.compacted for tombstone in keyspace.tombstones.all
-        )
-        if pending or keyspace.lease_sweeps != self._lease_sweeps:
-            self._lease_sweeps = keyspace.lease_sweeps
-            self._ignore_older_until = self._clock() + SWEEP_SECONDS
-
     def _compare(self) -> None:
         """End the current check: compare the reports, and raise alarms."""
         reports = self._reports
         self._reports = {}
-        self._note_sweeps()
-        trusts_older_releases = self._clock() >= self._ignore_older_until
-        hashes = {
-            member: Hash(report.compact_revision, report.hash)
-            for member, report in reports.items()
-            if report.entry or trusts_older_releases  # a report without `entry` comes from an older release
-        }
+        hashes = {member: Hash(report.compact_revision, report.hash) for member, report in reports.items()}
         configuration = self._keyspace.membership.configuration
         voters = len(configuration.voters)
         learners = set(members(configuration)) - set(configuration.voters)

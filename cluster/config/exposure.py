@@ -97,7 +97,7 @@ def advice(config: NodeConfig, *, at_metrics_port: bool = False) -> bytes:
     if config.curve is not None and config.curve.is_node_key:
         text += (
             " the node requires its key, because its settings restrict etcd's API. Run kvorumctl or the Python client"
-            " (0.3.0 or later) as root or as the node's user, pass the key file as both the server's and the client's"
+            " as root or as the node's user, pass the key file as both the server's and the client's"
             " CURVE key, or set --listen-native-url on the node. A restart replaces a missing or damaged key"
         )
         referral = referral._replace(key_file=config.curve.secret_key)

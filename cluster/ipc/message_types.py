@@ -140,16 +140,12 @@ class Applied(NamedTuple):
     """Reports that the store has applied all entries up to `upto`, and is on disk up to `durable`. Sent on progress,
     and at least every REPORT_TICKS ticks as a heartbeat.
 
-    `has_old_members` is 1 while another member runs a release without client sessions. `is_upgraded` is 1 once the
-    store has a format that such a release cannot read. `is_impaired` is 1 while the store is damaged or its disk is
-    full.
+    `is_impaired` is 1 while the store is damaged or its disk is full.
     """
 
     session: int
     upto: int
     durable: int
-    has_old_members: int = 0
-    is_upgraded: int = 0
     is_impaired: int = 0
 
 

@@ -25,7 +25,7 @@ class MalformedFrame(ValueError):
 
 _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     3: (types.ReadIndex, struct.Struct("<QQ")),
-    4: (types.Applied, struct.Struct("<QQQBBB")),
+    4: (types.Applied, struct.Struct("<QQQB")),
     5: (types.MoveLeader, struct.Struct("<QQ")),
     50: (types.Stopping, struct.Struct("<Q")),
     27: (types.Replay, struct.Struct("<QQQ")),

@@ -135,10 +135,7 @@ class PeerResponse(NamedTuple):
 
 
 class SnapshotNeeded(NamedTuple):
-    """Tells the receiver that it needs a snapshot that contains entry `index`, and that `sources` have one.
-
-    A member of release 0.2.0 or earlier sends it to the leader, without sources, to say that it needs one itself.
-    """
+    """Tells the receiver that it needs a snapshot that contains entry `index`, and that `sources` have one."""
 
     sender: int
     index: int  # type: ignore[assignment]  # hides tuple.index

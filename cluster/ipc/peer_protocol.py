@@ -16,7 +16,7 @@ HEAD: Final = struct.Struct("<BBQQQ")
 VERSION: Final = 2
 
 RAFT: Final = 0
-"""A message of the consensus core (cluster/raft/message.py)."""
+"""Like RAFT_WITH_SESSIONS, but only received: 0.8.0 sends this type while its store has format 4."""
 DURABLE_INDEX: Final = 1
 REQUEST: Final = 2
 RESPONSE: Final = 3
@@ -41,8 +41,8 @@ VERIFY_TICKET: Final = 15
 TICKET_VERIFIED: Final = 16
 QUORUM_SILENCE: Final = 17
 RAFT_WITH_SESSIONS: Final = 18
-"""The type that replaces RAFT once the log has client sessions. Release 89e0005, which would apply resent writes twice,
-drops this type, so it gets neither entries nor votes."""
+"""A message of the consensus core (cluster/raft/message.py). Release 89e0005, which has no client sessions and would
+apply resent writes twice, drops this type, so it gets neither entries nor votes."""
 FORCED_OUT: Final = 19
 """A notice that precedes REMOVED, the message that tells a member of its removal, if the cause was --force-new-cluster
 (cluster/replica/identity/second_cluster.py)."""
@@ -51,8 +51,9 @@ APPLICATION: Final = 20
 APPLICATION_HEAD: Final = HEAD.pack(VERSION, APPLICATION, 0, 0, 0)
 
 WANTS_CLOCKS: Final = 1 << 63
-"""A bit in a PING's number that asks for the receiver's clocks. Releases before 0.3.0 never set this bit, and return it
-without a body."""
+"""A bit in a PING's number that asks for the receiver's clocks. Releases before 0.3.0 never set this bit."""
+RECENT_RELEASE: Final = 1 << 58
+"""A bit that accompanies WANTS_CLOCKS if the sender runs 0.9.0 or later (cluster/replica/links/peer_releases.py)."""
 PROBE: Final = 1 << 62
 """A bit in a PING's number that marks the PING as a probe, which checks that a connection leads to the intended member
 (cluster/replica/links/peer_probe.py). The number is then random, instead of the time of sending."""
@@ -65,8 +66,3 @@ offered with OFFERS_RETURN, so that the caller proves its identity."""
 RECONNECTED: Final = PROBE | 1 << 59
 """The number of a special PING, which tells the receiver that the sender has replaced a connection, so that earlier
 messages may be lost (cluster/replica/links/member_link.py). Releases up to 0.6.0 take it for an ordinary probe."""
-
-UPGRADE_ALL: Final = (
-    "which cannot be in a cluster with later releases: stop all members, and start all with the new release"
-)
-"""The end of the log line about a member that uses version 1 of this protocol."""

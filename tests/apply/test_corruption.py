@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-import storage.mvcc.range_tombstones
-from cluster.apply.corruption import SWEEP_SECONDS, Hash, corrupt, corrupt_state
+from cluster.apply.corruption import Hash, corrupt, corrupt_state
 from cluster.ipc.message_types import Propose
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
@@ -102,7 +101,7 @@ def test_a_check_names_the_member_that_differs(bad: int) -> None:
     ((proposal, _, own),) = sent(harness)
     assert (own.hash_revision, own.compact_revision) == (2, -1)
     harness.commit(proposal)
-    other = pb.HashCheck(hash_revision=2, compact_revision=-1, hash=own.hash ^ 1)
+    other = pb.HashCheck(hash_revision=2, compact_revision=-1, hash=own.hash ^ 1, entry=own.entry)
     reported(harness, 2, own if bad == 3 else other)
     assert sent(harness) == []
     reported(harness, 3, other)
@@ -239,20 +238,15 @@ def test_a_late_answer_to_an_earlier_check_at_the_same_revision_is_ignored() -> 
     assert alarmed(harness) == []
 
 
-def test_earlier_versions_are_not_compared_around_the_sweep_of_a_large_lease(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(storage.mvcc.range_tombstones, "KEYS_MAX", 1)
-    now = [0.0]
-    harness = leading(now)
-    puts = [pb.PutRequest(key=key, lease=7) for key in (b"a", b"b")]
-    committed(harness, pb.LeaseGrantRequest(ID=7, TTL=60), *puts, pb.LeaseRevokeRequest(ID=7), pb.PutRequest(key=b"c"))
-    committed(harness, pb.CompactionRequest(revision=5))
-    while harness.apply.keyspace.sweeping:
-        harness.turn()
-    for now[0], wrong in ((1.0, []), (2.0 + SWEEP_SECONDS, [1])):
-        own = own_answer(harness)
-        for member in (2, 3):
-            reported(harness, member, pb.HashCheck(hash_revision=5, compact_revision=5, hash=own.hash ^ 1))
-        assert alarmed(harness) == wrong
+def test_a_report_that_names_no_entry_is_ignored() -> None:
+    """0.1.0 sends such reports, and its hash is wrong while it sweeps a large lease."""
+    harness = leading([0.0])
+    own = own_answer(harness)
+    wrong = pb.HashCheck(hash_revision=own.hash_revision, compact_revision=own.compact_revision, hash=own.hash ^ 1)
+    for member in (2, 3):
+        reported(harness, member, wrong)
+    own_answer(harness)  # the next check ends this one
+    assert alarmed(harness) == []
 
 
 def test_a_sum_is_compared_with_sums_only(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -267,5 +261,6 @@ def test_a_sum_is_compared_with_sums_only(monkeypatch: pytest.MonkeyPatch) -> No
     assert own.compact_revision == -2
     harness.commit(proposal)
     reported(harness, 2, own)
-    reported(harness, 3, pb.HashCheck(hash_revision=own.hash_revision, compact_revision=-1, hash=own.hash ^ 1))
+    ordered = pb.HashCheck(hash_revision=own.hash_revision, compact_revision=-1, hash=own.hash ^ 1, entry=own.entry)
+    reported(harness, 3, ordered)
     assert sent(harness) == []

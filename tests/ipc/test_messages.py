@@ -70,7 +70,7 @@ any_message = st.one_of(
     st.builds(ChangeRefused, u64, u64, u64),
     st.builds(Propose, u64, u64, blob),
     st.builds(ReadIndex, u64, u64),
-    st.builds(Applied, u64, u64, u64, bit, bit, bit),
+    st.builds(Applied, u64, u64, u64, bit),
     st.builds(MoveLeader, u64, u64),
     st.builds(Priorities, u64, st.binary()),
     st.builds(Stopping, u64),

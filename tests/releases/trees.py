@@ -13,6 +13,8 @@ from tests.system.harness.cluster import ROOT, Cluster
 
 NEWEST = "99a9b62319f68460150249684fc9435302494447"
 """The newest release, 0.8.0."""
+BEFORE_NEWEST = "84e5083ff4e26b7da0912501199352ff64cca978"
+"""Release 0.7.0, the last one from which a rolling upgrade cannot start."""
 BEFORE_OFFERS = "8bf6f1f22d3846c2a983229b39c1e37e76ad432d"
 """Release 0.6.0, the last one whose members send each other no offers, reconnection notices or identity."""
 BEFORE_COMPRESSION = "ccb17c05987bc38311eae86ef650ad58283848b5"
@@ -25,6 +27,8 @@ BEFORE_FORMAT_6 = "c5716aa75f048b0c939b3d10b935dc2af08311a5"
 """Release 0.2.0, the last one whose references to large values have no metadata."""
 BEFORE_SESSIONS = "89e00058a2d1ab50b08ad6b61ac1be733382187d"
 """The last release without client sessions, the journal and store format 5."""
+FIRST = "03e358de4a363df8192f7312fe55af709e5f7ce6"
+"""Early 0.1.0, which speaks another peer protocol, and whose data needs a migration."""
 VERSIONS = {
     BEFORE_FORMAT_6: "0.2.0",
     BEFORE_ARCHIVE: "0.3.0",

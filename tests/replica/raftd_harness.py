@@ -127,7 +127,6 @@ class RaftdHarness:
         self.peer_messages: list[peer.Message] = []
         self.floors: list[int] = []
         self.quorum_silences: list[int] = []
-        self.requires_sessions = False
         self.can_lead: bool | None = None
         """What it has told its peers."""
         self.aside: list[tuple[str, int, int, bytes]] = []
@@ -183,9 +182,6 @@ class RaftdHarness:
 
     def send_quorum_silence(self, ticks: int) -> None:
         self.quorum_silences.append(ticks)
-
-    def require_sessions(self) -> None:
-        self.requires_sessions = True
 
     def send_request(self, to: int, number: int, body: bytes) -> None:
         self.aside.append(("ask", to, number, body))

@@ -101,7 +101,7 @@ class RaftLink:
     def send(self, messages: Sequence[peer.Message]) -> None:
         for message in messages:
             self.node.observer.sent(self.node, message)
-            self._send(message.to, (protocol.RAFT, *peer.encode(message)))
+            self._send(message.to, (protocol.RAFT_WITH_SESSIONS, *peer.encode(message)))
 
     def send_durable_index(self, index: int, can_lead: bool) -> None:
         self._broadcast(codec.encode_durable_index(index, can_lead))
@@ -115,9 +115,6 @@ class RaftLink:
 
     def send_quorum_silence(self, ticks: int) -> None:
         self._broadcast(encode_control(protocol.QUORUM_SILENCE, ticks))
-
-    def require_sessions(self) -> None:
-        """All simulated members run this release."""
 
     def send_request(self, to: int, number: int, body: bytes) -> None:
         self._send(to, encode_control(protocol.REQUEST, number, body))

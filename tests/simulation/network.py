@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from cluster.ipc.peer_protocol import HEAD, RAFT, VERSION
+from cluster.ipc.peer_protocol import HEAD, RAFT_WITH_SESSIONS, VERSION
 from cluster.raft.message import MessageType, decode
 from tests.simulation.connections import Connections
 from tests.simulation.pipes import parted
@@ -23,7 +23,7 @@ _ONCE = (MessageType.PROPOSE, MessageType.PROPOSE_REPLY)
 
 def raft_type(frame: bytes) -> MessageType | None:
     """The type of the core's message in a frame. None for other frames."""
-    if len(frame) < HEAD.size or HEAD.unpack_from(frame)[:2] != (VERSION, RAFT):
+    if len(frame) < HEAD.size or HEAD.unpack_from(frame)[:2] != (VERSION, RAFT_WITH_SESSIONS):
         return None
     head, body = parted(frame)
     return decode(head[HEAD.size :], body).type

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.ipc.peer_protocol import HEAD, RAFT, VERSION
+from cluster.ipc.peer_protocol import HEAD, RAFT_WITH_SESSIONS, VERSION
 from cluster.raft import message as peer
 from cluster.raft.message import DropReason, Message, MessageType
 from storage.log.entry import Entry, HardState
@@ -140,7 +140,7 @@ def test_frames_arrive_in_order_unless_reordering_is_on() -> None:
 
 def _frame(message: Message) -> bytes:
     head, body = peer.encode(message)
-    return joined(HEAD.pack(VERSION, RAFT, 1, message.sender, message.to) + head, body)
+    return joined(HEAD.pack(VERSION, RAFT_WITH_SESSIONS, 1, message.sender, message.to) + head, body)
 
 
 def test_frames_are_lost_and_doubled_but_no_proposal_is_doubled() -> None:

@@ -18,7 +18,7 @@ flight, or LeaseLead, the entry that makes it the lessor, is not applied yet), i
 
 The link to the leader may be the only bad one. So a repeated request, and any request of a member without a leader,
 also goes to other members. Such a *relay* sends it to its own leader under a number of its own, and returns the
-response. It repeats nothing and uses no further relay. Members before release 0.5.0 drop the request. Pure.
+response. It repeats nothing and uses no further relay. Pure.
 """
 
 from __future__ import annotations

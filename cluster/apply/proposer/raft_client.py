@@ -10,7 +10,7 @@ from collections.abc import Callable
 from google.protobuf.message import Message as Protobuf
 
 from cluster.apply.proposer.callers import Caller
-from cluster.apply.proposer.features import JOURNAL, SESSIONS, Features
+from cluster.apply.proposer.features import JOURNAL, Features
 from cluster.apply.proposer.high_water import HighWater
 from cluster.apply.proposer.proposals import Proposals
 from cluster.ipc.message_types import (
@@ -222,11 +222,7 @@ class RaftClient:
         if values != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
             self._reported = values
             self._reported_at = self.ticks
-            has_old_members = self.features.others_level() < SESSIONS
-            is_upgraded = self._keyspace.state.format > formats.STORE
-            self.send(
-                Applied(self.session, values[0], durable, int(has_old_members), int(is_upgraded), int(is_impaired))
-            )
+            self.send(Applied(self.session, values[0], durable, int(is_impaired)))
 
     def propose(self, method: int, request: Protobuf, *, once: bool = False) -> int:
         """Propose a request that no client waits for, and return the number of its batch.

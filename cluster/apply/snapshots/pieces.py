@@ -84,7 +84,7 @@ class Pieces:
             # Its response is ignored: the source forgets the snapshot when it sends the last piece.
             self._transmit(pb.SnapshotRequest(snapshot=self._id, hold=True))
         request, record = self._receive()
-        if record.status == BUSY.code:  # a source of an earlier release lets only one request wait for its piece
+        if record.status == BUSY.code:  # the source lets only so many requests wait for their pieces
             return b""
         response = _parsed(record)
         if blob := response.blob:

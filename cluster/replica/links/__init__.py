@@ -9,6 +9,7 @@ its interface, `Link` in interface.py.
        │      └─▶ peer_route.py            the peer URL to dial. peer_failures.py logs why that fails
        ├─▶ snapshot_relay.py   requests for snapshots, passed on to apply
        ├─▶ cluster_clock.py    the members' clocks, read by pings
+       ├─▶ peer_releases.py    peers whose release is too old for a rolling upgrade
        └─▶ peer_versions.py    peers of another protocol version. version_page.py serves GET /version
 
 link_limits.py divides the sockets among them.

@@ -99,11 +99,6 @@ class Link(Protocol):
 
     def send_quorum_silence(self, ticks: int) -> None: ...
 
-    def require_sessions(self) -> None:
-        """From now on, send the core's messages with the type RAFT_WITH_SESSIONS. Releases without client sessions
-        (exactly-once writes) drop that type, so they get no entries that they would apply wrongly."""
-        ...
-
     def send_request(self, to: int, number: int, body: bytes) -> None:
         """Send a request of this node's apply process to that of member `to`.
         It may get lost, and so may the response."""

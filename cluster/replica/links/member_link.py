@@ -60,10 +60,9 @@ class MemberLink:
     Args:
       listener: the socket of this member's peer port.
       urls: the peer URLs of member `id`, separated by commas.
-      raft_type: the message type for the core's messages.
     """
 
-    def __init__(self, node: NodeConfig, own: Sockets, listener: int, id: int, urls: str, raft_type: int) -> None:
+    def __init__(self, node: NodeConfig, own: Sockets, listener: int, id: int, urls: str) -> None:
         self._node = node
         self._sockets = own
         self._listener = listener
@@ -73,7 +72,7 @@ class MemberLink:
         self._failures = PeerFailures(id)
         self._return = ReturnPath(own, listener)
         self._incoming_ids = HEAD.pack(VERSION, 0, node.history_id, id, node.member_id)[_IDS]
-        self.raft_head = self.head(raft_type)
+        self.raft_head = self.head(protocol.RAFT_WITH_SESSIONS)
         self.identity = b""
         """The ZeroMQ identity of the connection at the peer port on which the last message of member `id` arrived."""
         self.sent = 0

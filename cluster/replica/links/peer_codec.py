@@ -99,7 +99,7 @@ def encode_introduced(log_id: int, verdict: Verdict, held: int) -> Encoded:
 
 
 def encode_ping(sent: int) -> Encoded:
-    return encode_control(protocol.PING, sent | protocol.WANTS_CLOCKS)
+    return encode_control(protocol.PING, sent | protocol.WANTS_CLOCKS | protocol.RECENT_RELEASE)
 
 
 def encode_pong(ping: Ping, wall: int, cluster: int) -> Encoded:
@@ -156,7 +156,7 @@ def _decode_control(kind: int, sender: int, head: bytes, body: bytes) -> FromPee
         return Removed(sender, number)
     if kind == protocol.FORCED_OUT and not body:
         return ForcedOut(sender, number)
-    if kind == protocol.SNAPSHOT_NEEDED:
+    if kind == protocol.SNAPSHOT_NEEDED and body:
         return SnapshotNeeded(sender, number, body)
     if kind == protocol.MEMBERS and _is_membership(body):
         return Members(sender, number, body)
@@ -174,7 +174,7 @@ def _decode_control(kind: int, sender: int, head: bytes, body: bytes) -> FromPee
     if kind == protocol.PONG and len(body) in (0, _CLOCKS.size):
         wall, cluster = _CLOCKS.unpack(body) if body else (0, 0)
         if wall >= 0 and cluster >= 0:
-            return Pong(sender, number % protocol.WANTS_CLOCKS, wall, cluster)
+            return Pong(sender, number & ~(protocol.WANTS_CLOCKS | protocol.RECENT_RELEASE), wall, cluster)
     if kind == protocol.VERIFY_TICKET:
         return VerifyTicket(sender, number, body)
     if kind == protocol.TICKET_VERIFIED and not body:

@@ -10,12 +10,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from cluster.ipc.peer_protocol import UPGRADE_ALL, VERSION
+from cluster.ipc.peer_protocol import VERSION
 from cluster.runtime import log
 
 SILENT_SECONDS = 10.0
-"""How long a peer may stay silent, or send an outdated message type, before that is logged. Every running member sends
-something at least once in raft_link.PING_SECONDS."""
+"""How long a peer may stay silent before that is logged. Every running member sends something at least once in
+raft_link.PING_SECONDS."""
 REPEAT_SECONDS = 60.0
 CORRECT_IT = (
     "If the member with the mistake has never had data, correct its settings and restart it. Otherwise also move its "
@@ -24,29 +24,34 @@ CORRECT_IT = (
 
 
 class PeerVersions:
-    """Logs incompatible peers: at most one line for each peer in REPEAT_SECONDS,
-    and one for all other senders together."""
+    """Logs each peer of another protocol version once, and a silent one every REPEAT_SECONDS."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._responsive: set[int] = set()
         self._silent_since: dict[int, float] = {}
-        self._without_sessions_since: dict[int, float] = {}
+        self._incompatible: set[int] = set()
         self._warned: dict[int, float] = {}
 
     def other_version(self, version: int, sender: int, address: str, *, is_peer: bool) -> None:
         """Log a message of another protocol version from `address`. `is_peer` says that the sender is a known member,
-        which then has a rate limit of its own, and is not also reported as silent."""
+        which is then not also reported as silent. All other senders together get one line."""
         if is_peer:
             self._responsive.add(sender)
-        if self._may_warn(sender if is_peer else 0):
-            advice = "It runs a newer release: upgrade this member"
-            if version < VERSION:
-                advice = f"It runs kvorum 0.1.0 of commit 03e358d, {UPGRADE_ALL}"
-            log.warn(
-                f"ignoring member {sender:x} at {address}: it speaks version {version} of the peer protocol, and this "
-                f"member speaks version {VERSION}. {advice}"
+        key = sender if is_peer else 0
+        if key in self._incompatible:
+            return
+        self._incompatible.add(key)
+        advice = "It runs a newer release: upgrade this member"
+        if version < VERSION:
+            advice = (
+                "It runs kvorum 0.1.0 of commit 03e358d, which cannot be in a cluster with later releases: stop all "
+                "members, and start all with the new release"
             )
+        log.warn(
+            f"ignoring member {sender:x} at {address}: it speaks version {version} of the peer protocol, and this "
+            f"member speaks version {VERSION}. {advice}"
+        )
 
     def traffic(self, peer: int, address: str, received_bytes: int) -> None:
         """Warn about a peer that accepts messages but has never sent one. Call this at each tick in which bytes were
@@ -61,22 +66,6 @@ class PeerVersions:
                 f"member {peer:x} at {address} accepts connections but has sent no valid message. Either it cannot "
                 "reach this member, or it began with another --initial-cluster or --initial-cluster-token, or was "
                 f"restored from another snapshot or with other flags. {CORRECT_IT}"
-            )
-
-    def with_sessions(self, peer: int) -> None:
-        """Record that the peer has sent a RAFT_WITH_SESSIONS message, so its release supports client sessions."""
-        if self._without_sessions_since:
-            self._without_sessions_since.pop(peer, None)
-
-    def without_sessions(self, peer: int, address: str) -> None:
-        """Warn about a peer that keeps sending the message type RAFT, although this cluster's data has client sessions
-        and needs RAFT_WITH_SESSIONS. A peer that supports sessions switches as soon as it gets a response, so one that
-        has not switched after SILENT_SECONDS runs an older release."""
-        now = self._clock()
-        if now >= self._without_sessions_since.setdefault(peer, now) + SILENT_SECONDS and self._may_warn(peer):
-            log.warn(
-                f"member {peer:x} at {address} seems to run a release without exactly-once writes, which cannot read "
-                "this cluster's data. It gets no entries and no votes until it is upgraded"
             )
 
     def _may_warn(self, key: int) -> bool:

@@ -28,7 +28,7 @@ from cluster.ipc.message_types import (
     Tick,
 )
 from cluster.ipc.peer_messages import ApplicationRequest, Introduction, JoinRequest, Members, Removed, Verdict
-from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, JOIN_REQUEST, RAFT, RAFT_WITH_SESSIONS, VERSION
+from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, JOIN_REQUEST, RAFT_WITH_SESSIONS, VERSION
 from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.shared_status import SharedStatus
 from cluster.ipc.sighting import Sighting, token_fingerprint
@@ -42,6 +42,7 @@ from cluster.replica.links.link_limits import EXPRESS_PEERS_MAX, REMOVED_LINKS_M
 from cluster.replica.links.member_link import MemberLink
 from cluster.replica.links.peer_codec import Encoded, LinkMessage, Ping, Pong, TicketVerified, encode_control
 from cluster.replica.links.peer_connections import EXPRESS_TYPES
+from cluster.replica.links.peer_releases import PeerReleases
 from cluster.replica.links.peer_route import PeerRoute
 from cluster.replica.links.peer_versions import CORRECT_IT, PeerVersions
 from cluster.replica.links.return_path import reply_briefly
@@ -125,6 +126,7 @@ class RaftLink:
         self._foreign = log.RateLimited()
         self._bad_tickets = log.RateLimited()
         self._versions = PeerVersions()
+        self._releases = PeerReleases(node.peer_tls, node.peer_network)
         self._refusals = sockets.Refusals()
         self._snapshots = SnapshotRelay(own, node.ipc("calls"), node.node_token.encode())
         self._has_withheld = False  # whether a repeated proposal was withheld since the last tick
@@ -134,7 +136,6 @@ class RaftLink:
         self._shared_status = SharedStatus(node.run_dir)
         self._own_offset = 0  # of this machine's wall clock at the last round of pings
         self._tls_watch = TlsWatch.for_raft(node)
-        self._raft_type = RAFT  # the type with which the core's messages are sent
         self.connect({member.id: ",".join(member.peer_urls) for member in node.peers}, {})
 
     def connect(self, urls: Mapping[int, str], removed: Mapping[int, str]) -> None:
@@ -149,17 +150,11 @@ class RaftLink:
                 other.connections.close_express()
         for id, text in urls.items():
             if id not in self._peers:
-                self._peers[id] = MemberLink(self._node, self._sockets, self._listener, id, text, self._raft_type)
+                self._peers[id] = MemberLink(self._node, self._sockets, self._listener, id, text)
                 # If the member's URLs have changed, its previous link was just closed, perhaps with queued messages.
                 self._peers[id].connections.has_lost_messages = id in known
         self._removed = {id: PeerRoute(text).address for id, text in removed.items()}
         self._clock.set_peers(urls)
-
-    def require_sessions(self) -> None:
-        if self._raft_type == RAFT:
-            self._raft_type = RAFT_WITH_SESSIONS
-            for other in self._peers.values():
-                other.raft_head = other.head(RAFT_WITH_SESSIONS)
 
     def _head(self, kind: int, to: int) -> bytes:
         return _pack_head(VERSION, kind, self._history, self._id, to)
@@ -391,6 +386,8 @@ class RaftLink:
         other = self._peers[ping.sender]
         if ping.number & protocol.PROBE:
             other.on_probe(identity, ping.number)
+        elif not ping.number & protocol.ASKS_INTRODUCTION:
+            self._releases.on_timed_ping(ping, other.route.address)
         if ping.number & protocol.OFFERS_RETURN and identity:
             has_responded = other.respond_to_probe(identity, ping)
             other.on_offer(identity, time.monotonic())
@@ -448,11 +445,6 @@ class RaftLink:
         item = codec.decode(kind, sender, to, frames[1][_HEAD_BYTES:], body)
         if item is None:
             self._metrics.peer_receive_failures[sender].add()
-        elif kind == RAFT_WITH_SESSIONS:
-            self.require_sessions()  # this member's store may be behind
-            self._versions.with_sessions(sender)
-        elif kind == RAFT and self._raft_type != RAFT:
-            self._versions.without_sessions(sender, self._peers[sender].route.address)
         return item
 
     def send(self, messages: Sequence[peer.Message]) -> None:
@@ -461,7 +453,7 @@ class RaftLink:
                 self._forward(message)
             else:
                 head, body = peer.encode(message)
-                self._send(message.to, RAFT, head, body, message.type in EXPRESS_TYPES)
+                self._send(message.to, RAFT_WITH_SESSIONS, head, body, message.type in EXPRESS_TYPES)
 
     def _forward(self, proposal: peer.Message) -> None:
         """Send a proposal to the leader, unless it was already sent on the present connection."""
@@ -472,7 +464,7 @@ class RaftLink:
             self._has_withheld = True
             return
         head, body = peer.encode(proposal)
-        if self._send(proposal.to, RAFT, head, body, False):
+        if self._send(proposal.to, RAFT_WITH_SESSIONS, head, body, False):
             leader.proposals.record(proposal.term, proposal.context)
 
     def send_durable_index(self, index: int, can_lead: bool) -> None:
@@ -518,7 +510,7 @@ class RaftLink:
 
     def _notify_removed(self, to: int, kind: int, number: int) -> None:
         """Send a notice to a removed member in two ways: on the connection that brought its last message, and to its
-        peer URL. The URL may no longer lead to it, but earlier releases read only what arrives at their peer port."""
+        peer URL. The URL may no longer lead to it, and it may not read that connection (member_link.py)."""
         notice = self._head(kind, to) + encode_control(kind, number)[1]
         reply_briefly(self._sockets, self._listener, self._removed_callers.get(to, b""), notice)
         socket = self._removed_sockets.pop(to, None)
@@ -550,7 +542,7 @@ class RaftLink:
         other = self._peers.get(to)
         if other is None:
             return False  # a new member, whose address is not known yet
-        head = (other.raft_head if kind == RAFT else other.head(kind)) + head
+        head = (other.raft_head if kind == RAFT_WITH_SESSIONS else other.head(kind)) + head
         if other.send(head, body, express):
             other.sent += len(head) + len(body)
             return True

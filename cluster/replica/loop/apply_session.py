@@ -47,9 +47,7 @@ class ApplySession:
         self.is_attached = False
         self.silent_ticks = 0
         """The ticks since apply's last `Applied` report, which also serves as its heartbeat. That report also says
-        whether another member runs a release without client sessions (`has_old_members`), and whether the store is
-        damaged or its disk is full (`is_store_impaired`)."""
-        self.has_old_members = False
+        whether the store is damaged or its disk is full (`is_store_impaired`)."""
         self.is_store_impaired = False
 
     # ---- who may send
@@ -81,7 +79,6 @@ class ApplySession:
 
     def on_report(self, report: Applied) -> None:
         self.silent_ticks = 0
-        self.has_old_members = bool(report.has_old_members)
         self.is_store_impaired = bool(report.is_impaired)
 
     # ---- requests

@@ -265,9 +265,7 @@ class Raftd:
                     self.link.to_apply(Withheld(self._apply.number))
             case SnapshotNeeded():
                 self._snapshots.on_needed(item)
-                # Without sources, the message is an old release's request for a snapshot of its own.
-                if item.sources:
-                    self._health.on_snapshot_needed(item.index)
+                self._health.on_snapshot_needed(item.index)
             case PeerRefusal(_, request_id, refusal):
                 self._apply.report_refusal(request_id, refusal)
             case Introduction():
@@ -325,7 +323,7 @@ class Raftd:
             case Damaged(_, stalled):
                 self._snapshots.on_damaged(stalled=bool(stalled))
             case SnapshotOffer(_, member, index, sources):
-                if member in self._peers.urls:
+                if sources and member in self._peers.urls:
                     self.link.send_snapshot_needed(member, index, sources)
             case SnapshotReady(_, index, term, membership):
                 self._snapshots.on_ready(item, SnapshotMetadata(index, term, decode(membership)[0]))
@@ -341,9 +339,6 @@ class Raftd:
 
     def _on_applied(self, report: Applied) -> None:
         self._apply.on_report(report)
-        # The store has a newer format, so releases without client sessions must get no more entries.
-        if report.is_upgraded:
-            self.link.require_sessions()
         self._feed.applied(report.upto)
         self._health.on_applied(report.upto)
         self._on_durable_index(self.core.id, report.durable)
@@ -386,8 +381,7 @@ class Raftd:
         if self._health.update_eligibility(self._vitals()):
             self._send_durable_index()
         self.core.tick()
-        silence = self._health.tick()
-        if silence and not self._apply.has_old_members:  # old releases would count the message as malformed
+        if silence := self._health.tick():
             self.link.send_quorum_silence(silence)
         self.identity.campaign_if_first()
         self._health.hand_over_if_due()

@@ -27,7 +27,7 @@ from cluster.config.urls import peer_address
 from cluster.ipc.message_types import Discard, Fetch, Install, Message, SnapshotReady, SnapshotWanted
 from cluster.ipc.peer_messages import SnapshotNeeded
 from cluster.ipc.snapshot_sources import Source, encode_sources
-from cluster.raft.core import Append, Raft, Role, SnapshotMetadata
+from cluster.raft.core import Append, Raft, SnapshotMetadata
 from cluster.raft.membership import NEVER
 from cluster.replica.peers import Peers
 
@@ -154,15 +154,10 @@ class Snapshots:
     # ---- the member that needs it
 
     def on_needed(self, message: SnapshotNeeded) -> None:
-        """Have apply fetch the snapshot that the leader has arranged, unless this member no longer needs it. A message
-        without sources comes from a member of release 0.2.0 or earlier that needs one itself, and a leader arranges
-        that."""
+        """Have apply fetch the snapshot that the leader has arranged, unless this member no longer needs it."""
         core = self._host.core
         session = self._host.session
-        if not message.sources:
-            if core.role is Role.LEADER:
-                self.on_wanted(message.sender, message.index)
-        elif session and (message.index > core.commit or self._host.store_has_gap):
+        if session and (message.index > core.commit or self._host.store_has_gap):
             self._link.to_apply(Fetch(session, message.index, message.sources))
 
     def on_ready(self, message: SnapshotReady, snapshot: SnapshotMetadata) -> None:

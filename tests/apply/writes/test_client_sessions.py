@@ -9,7 +9,7 @@ import pytest
 
 from cluster.apply.writes import client_sessions, reception
 from cluster.apply.writes.client_sessions import PERIOD_SECONDS, PUBLICATION_ELECTIONS
-from cluster.ipc.message_types import Applied, Propose, Status, Tick
+from cluster.ipc.message_types import Propose, Status, Tick
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -95,19 +95,16 @@ def test_a_retry_returns_the_first_result(write: bytes) -> None:
     assert state[0] + len(state[1]) == 3
 
 
-def test_raft_and_the_store_are_marked_so_that_earlier_releases_stay_out() -> None:
-    def marks(member: Member) -> tuple[int, int, int]:
+def test_the_first_session_changes_the_format_of_the_store() -> None:
+    def stored_format(member: Member) -> int:
         member.send(put(2))
         member.turn(Tick())
-        last = [each for each in member.raft if isinstance(each, Applied)][-1]
-        return last.has_old_members, last.is_upgraded, (member.keyspace.engine.get(row_keys.STATE) or b"")[0]
+        return (member.keyspace.engine.get(row_keys.STATE) or b"")[0]
 
-    member = Member(2, 2, 0)
-    assert marks(member) == (1, 0, formats.STORE)
-    member.publish(3, 2)
-    assert marks(member) == (0, 0, formats.STORE)
+    member = Member(2, 2, 2)
+    assert stored_format(member) == formats.STORE
     member.send(call(8, Method.SESSION_CLOSE, pb.SessionCloseRequest(session=member.open())))
-    assert marks(member) == (0, 1, formats.STORE_SHARED)
+    assert stored_format(member) == formats.STORE_SHARED
 
 
 def test_errors_of_the_store_are_recorded_and_others_are_not() -> None:

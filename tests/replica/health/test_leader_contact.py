@@ -121,15 +121,3 @@ def test_a_member_is_overtaken_only_if_another_one_applies(is_leader_healthy: in
     assert harness.shared_status.is_overtaken == is_leader_healthy
     tick(harness, append(1, index=9, log_term=1, commit=10))
     assert harness.shared_status.is_overtaken
-
-
-def test_members_of_an_earlier_release_get_no_report_of_silence() -> None:
-    harness = RaftdHarness()
-    session = harness.make_leader()
-    tick(harness, Applied(session, 0, 0, has_old_members=1), count=SILENCE_TICKS + 2)
-    assert harness.quorum_silences == []
-    tick(harness, Applied(session, 0, 0))
-    assert harness.quorum_silences
-    assert not harness.requires_sessions
-    tick(harness, Applied(session, 0, 0, is_upgraded=1))
-    assert harness.requires_sessions

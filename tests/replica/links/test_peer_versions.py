@@ -50,16 +50,3 @@ def test_peer_that_takes_messages_and_never_sends_one_is_logged(lines: list[str]
         counts.append(len(lines))
     assert counts == [0, 0, 1, 1, 2]
     assert all("tcp://silent:1" in line and "--initial-cluster-token" in line and "0.1.0" not in line for line in lines)
-
-
-def test_a_peer_that_keeps_sending_without_sessions_is_reported(lines: list[str]) -> None:
-    now = 0.0
-    versions = PeerVersions(lambda: now)
-    for peer in PEER, UNKNOWN:
-        versions.without_sessions(peer, "a")
-    versions.with_sessions(UNKNOWN)
-    now = SILENT_SECONDS
-    for peer in PEER, PEER, UNKNOWN:
-        versions.without_sessions(peer, "a")
-    (line,) = lines
-    assert line.startswith(f"member {PEER:x} at a seems to run a release without exactly-once writes")

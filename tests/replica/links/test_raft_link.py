@@ -11,7 +11,7 @@ import pytest
 
 from cluster.ipc.message_types import FromOutsider, PeerLost
 from cluster.ipc.peer_messages import Members
-from cluster.ipc.peer_protocol import PONG, WANTS_CLOCKS
+from cluster.ipc.peer_protocol import PONG, RECENT_RELEASE, SNAPSHOT_NEEDED, WANTS_CLOCKS
 from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.sighting import Sighting
 from cluster.replica.links.peer_codec import Ping, encode_pong
@@ -51,15 +51,21 @@ def test_membership_that_cannot_be_read_is_dropped(port: Port, urls: list[str] |
     assert port.deliver(MEMBERS, PEER, body=data) == expected
 
 
-@pytest.mark.parametrize("ahead", [3600, 0], ids=["clocks", "release 0.2.0"])
+@pytest.mark.parametrize("ahead", [3600, 0], ids=["clocks", "no clocks"])
 def test_a_pong_sets_the_clock_that_apply_reads(port: Port, ahead: int) -> None:
     sent, wall = time.monotonic_ns(), time.time_ns() + ahead * 10**9
     body = struct.pack("<qq", wall, wall) if ahead else b""
-    assert port.deliver(PONG, PEER, body=body, number=sent | WANTS_CLOCKS) == []
+    assert port.deliver(PONG, PEER, body=body, number=sent | WANTS_CLOCKS | RECENT_RELEASE) == []
     assert SharedClock(port.config.run_dir).now() - time.time() == pytest.approx(ahead, abs=60)
 
 
-def test_an_earlier_release_gets_a_pong_without_clocks() -> None:
+def test_a_snapshot_notice_without_sources_is_dropped(port: Port) -> None:
+    """0.2.0 asks for a snapshot of its own in this way."""
+    assert port.deliver(SNAPSHOT_NEEDED, PEER) == []
+    assert port.deliver(SNAPSHOT_NEEDED, PEER, body=b"there") != []
+
+
+def test_a_ping_that_asks_for_no_clocks_gets_none() -> None:
     assert encode_pong(Ping(PEER, 9), 1, 1) == (PONG, struct.pack("<Q", 9), b"")
 
 

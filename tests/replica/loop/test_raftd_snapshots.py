@@ -111,13 +111,6 @@ def test_a_member_that_lost_its_store_fetches_from_its_active_peers_without_a_le
     assert peer.Message(MessageType.COMMITTED, 3, 1, 1, index=2, log_term=1) in harness.peer_messages
 
 
-def test_a_leader_still_names_sources_to_a_member_of_an_earlier_release() -> None:
-    harness = RaftdHarness(terms=(1,) * 9, hard_state=HardState(1, 0, 9))
-    session = harness.make_leader()
-    harness.turn(SnapshotNeeded(2, 5, b""))
-    assert harness.sent_to_apply(SnapshotWanted) == [SnapshotWanted(session, 2, 5, 1)]
-
-
 @pytest.mark.parametrize(("unable", "source"), [(set(), 3), ({3}, 4)])
 def test_the_source_is_the_nearest_healthy_follower_whatever_the_priorities(unable, source):
     harness = RaftdHarness(members=5, terms=(1,) * 9, hard_state=HardState(1, 0, 9))
@@ -127,7 +120,9 @@ def test_the_source_is_the_nearest_healthy_follower_whatever_the_priorities(unab
     core.set_distances({3: 0.001, 4: 0.002, 5: 0.1})
     core.succession.priorities = {5: 9}
     core.succession.unable = unable
-    harness.turn(SnapshotNeeded(2, 5, b""))
+    core.log.release(5)
+    for index in (9, 5):  # member 2 has nothing
+        harness.turn(peer.Message(MessageType.APPEND_REPLY, 1, 2, core.term, index=index, reject=True))
     assert harness.sent_to_apply(SnapshotWanted) == [SnapshotWanted(session, 2, 5, source)]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 
-from cluster.ipc.peer_protocol import HEAD, RAFT, RAFT_WITH_SESSIONS
+from cluster.ipc.peer_protocol import HEAD, RAFT_WITH_SESSIONS
 from cluster.raft.message import MessageType, decode
 from tests.simulation.costs.load import Call
 from tests.simulation.mistakes.clients import check
@@ -25,7 +25,7 @@ class Traffic:
         self._copies: Counter[tuple[str, str, int, str]] = Counter()
 
     def on_message(self, sender: Host, receiver: Host, frames: list[bytes]) -> None:
-        if len(frames[0]) < HEAD.size or HEAD.unpack_from(frames[0])[1] not in (RAFT, RAFT_WITH_SESSIONS):
+        if len(frames[0]) < HEAD.size or HEAD.unpack_from(frames[0])[1] != RAFT_WITH_SESSIONS:
             return
         message = decode(frames[0][HEAD.size :], b"".join(frames[1:]))
         self.messages[message.type] += 1

@@ -57,31 +57,9 @@ def test_no_write_fails_while_the_nodes_are_restarted_one_after_the_other(tmp_pa
             assert writer.last > 10
 
 
-@pytest.mark.soak(except_for=["newest"])
-@pytest.mark.parametrize(
-    "release",
-    [
-        trees.NEWEST,
-        trees.BEFORE_OFFERS,
-        trees.BEFORE_COMPRESSION,
-        trees.BEFORE_RETURN_PATHS,
-        trees.BEFORE_ARCHIVE,
-        trees.BEFORE_FORMAT_6,
-        trees.BEFORE_SESSIONS,
-    ],
-    ids=[
-        "newest",
-        "before offers",
-        "before compression",
-        "before return paths",
-        "before the archive",
-        "before format 6",
-        "before sessions",
-    ],
-)
-def test_members_of_two_versions_are_one_cluster(tmp_path: Path, release: str) -> None:
+def test_members_of_two_versions_are_one_cluster(tmp_path: Path) -> None:
     """An upgrade under load, the way back for one member, and the rest of the upgrade."""
-    earlier = trees.built(release)
+    earlier = trees.built(trees.NEWEST)
     cluster = trees.Versions(tmp_path / "cluster")
     cluster.source = earlier
     with cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
@@ -114,11 +92,7 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path, release: str) -
         large: dict[str, bytes] = {}
         for step, (node, source) in enumerate([(0, ROOT), (1, ROOT), (1, earlier), (2, ROOT), (1, ROOT)]):
             put_large(f"large/{step}")
-            if release == trees.BEFORE_SESSIONS:
-                assert not opens_session()
-                assert not with_blob_files()
-            else:
-                eventually(opens_session, what="a session during the upgrade")
+            eventually(opens_session, what="a session during the upgrade")
             cluster.source = source
             assert cluster.stop(node) == 0
             cluster.start(node)
@@ -133,31 +107,16 @@ def test_members_of_two_versions_are_one_cluster(tmp_path: Path, release: str) -
             assert {kv.key.decode(): kv.value for kv in listed.kvs} == large
         assert with_blob_files() == [0, 1, 2]
         assert len(hashes(listed.header.revision)) == 1
+        assert not any("rolling upgrade" in cluster.log(node) for node in range(3))
 
 
-@pytest.mark.soak
-def test_a_member_of_the_earlier_release_is_kept_out_once_sessions_are_in_use(tmp_path: Path) -> None:
-    earlier = trees.built(trees.BEFORE_SESSIONS)
-    cluster = trees.Versions(tmp_path / "cluster")
-    with closing(cluster), kvorum.client(cluster.endpoints[:2], timeout=30, discover=False) as client:
-        for node in range(2):  # the third member starts late, so the earlier release can open its store
-            cluster.start(node, wait=False)
+def test_a_new_cluster_forms_from_both_versions(tmp_path: Path) -> None:
+    """While its store has format 4, 0.8.0 sends the message type RAFT."""
+    with closing(trees.Versions(tmp_path / "cluster", 2)) as cluster:
+        cluster.start(0, wait=False)
+        cluster.source = trees.built(trees.NEWEST)
+        cluster.start(1, wait=False)
         cluster.await_ready()
-        client.put("k", "in a session")
-        cluster.source = earlier
-        cluster.start(2, wait=False)
-        eventually(lambda: any("without exactly-once writes" in cluster.log(node) for node in range(2)))
-        assert "dropped a message" in cluster.log(2)
-        assert cluster.metric(2, "etcd_debugging_mvcc_current_revision") == 1
-        client.put("k", "still in a session")
-        assert cluster.stop(2) == 0
-
-        cluster.source = ROOT
-        cluster.start(2)
-        assert cluster.stop(2) == 0
-        cluster.source = earlier
-        cluster.start(2, wait=False)
-        assert cluster.wait(2) != 0
-        assert "written by a newer version" in cluster.log(2)
-        cluster.source = ROOT
-        cluster.start(2)
+        for node in range(2):
+            cluster.request(node, Method.PUT, pb.PutRequest(key=b"k"))
+        assert cluster.request(0, Method.RANGE, pb.RangeRequest(key=b"k")).kvs[0].version == 2

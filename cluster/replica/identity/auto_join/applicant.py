@@ -281,8 +281,7 @@ def _obstacle(newest: Response, responses: Sequence[Response]) -> str:
     if len(current) < needed:
         return (
             f"cluster {newest.cluster_id:x} has no quorum: {len(current)} of its {len(voters)} voters responded, and "
-            f"{needed} must. Start the others, upgrade those before 0.5.0, or recover the cluster "
-            "if their data is lost"
+            f"{needed} must. Start the others, or recover the cluster if their data is lost"
         )
     consenting = [response for response in current if response.consent is Consent.GIVEN]
     if len(consenting) >= needed and any(response.is_leader for response in consenting):
