@@ -100,12 +100,6 @@ def most_for_change(change: pb.Change) -> int:
     return most
 
 
-def most_without_compression(upper: StoreSize) -> int:
-    """The upper bound for the store's size in bytes if no large value is compressed."""
-    blob_headers = upper.uncompressed_blob_bytes // LARGE_BYTES * 2 * _ROW_BYTES_MAX
-    return upper.table_bytes + upper.uncompressed_blob_bytes + blob_headers
-
-
 class _BlobSample:
     """Compresses a random share of the large values with zlib, each by itself as in a blob file."""
 
