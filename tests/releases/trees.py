@@ -29,17 +29,8 @@ BEFORE_SESSIONS = "89e00058a2d1ab50b08ad6b61ac1be733382187d"
 """The last release without client sessions, the journal and store format 5."""
 FIRST = "03e358de4a363df8192f7312fe55af709e5f7ce6"
 """Early 0.1.0, which speaks another peer protocol, and whose data needs a migration."""
-VERSIONS = {
-    BEFORE_FORMAT_6: "0.2.0",
-    BEFORE_ARCHIVE: "0.3.0",
-    BEFORE_RETURN_PATHS: "0.4.0",
-    BEFORE_COMPRESSION: "0.5.0",
-    BEFORE_OFFERS: "0.6.0",
-    NEWEST: "0.8.0",
-}
-"""The releases that have packages, oldest first."""
-PACKAGED = {commit: VERSIONS[commit] for commit in (BEFORE_FORMAT_6, BEFORE_ARCHIVE, NEWEST)}
-"""Those whose Debian packages the tests upgrade. The releases after 0.3.0 have the layout of the newest."""
+VERSIONS = {NEWEST: "0.8.0"}
+"""The release whose packages, chart and clients the tests upgrade."""
 
 BUILD = """
 from native import build

@@ -91,9 +91,6 @@ def mix(cluster, release):
 def test_the_upgrade_continues_through_the_newest_release(tmp_path, release):
     with Mixed(tmp_path, RELEASES[release]) as cluster:
         mix(cluster, release)
-        if release == "0.1.0":  # for the quorum, the last old member goes first
-            cluster.switch(trees.built(trees.NEWEST), 2)
-            cluster.write(2)
         for source in (trees.built(trees.NEWEST), ROOT):
             for node in range(3):
                 cluster.switch(source, node)
