@@ -1,4 +1,4 @@
-"""What a member logs about a peer of an earlier release. tests/system/operations/test_mixed_releases.py runs real ones."""
+"""What a member logs about a peer of an earlier release. test_mixed_releases.py runs real ones."""
 
 import threading
 
