@@ -373,8 +373,7 @@ class WatchChannel:
             return
         hello = pb.HelloResponse.FromString(batch[HEADER.size :])
         if not hello.watches:
-            self._routes.use_watch_ports()
-            self.lost(connection, now, "is of an earlier release, which serves watches only on its watch port")
+            self.lost(connection, now, "has not passed the connection to its watch process")
         elif self._is_of_cluster(connection, hello.header, now):
             self._routes.member_ids[connection.endpoint] = hello.header.member_id
             self._ready(connection, now)

@@ -2,8 +2,7 @@
 
 The request port is used if it is forwarded, that is, if its number differs from the one that the member advertises. It
 is also tried if the watch port of the member that has just responded to Hello does not work, and is kept if it has
-served watches. A node of 0.2.0 serves none there, and then the watch ports are used. A client URL counts as a
-request port.
+served watches. A client URL counts as a request port.
 
 Watches can leave for any member that the user has listed, also while the calls stay where they are. Pure.
 """
@@ -71,7 +70,7 @@ class Routes:
         else:
             self._knows_all = others
             self._fallback = dict.fromkeys(own_port if responder.native else (), via)
-            self.use_watch_ports()
+            self._use_watch_ports()
         self.has_new |= len(self.endpoints) > known
 
     def follow(self, members: Members) -> None:
@@ -95,7 +94,7 @@ class Routes:
         given = self._listed.given()
         return own + usable([one.watch for one in members if others or one.native in given], via)
 
-    def use_watch_ports(self) -> None:
+    def _use_watch_ports(self) -> None:
         """Add the watch ports of the latest Hello."""
         ports = self._watch_ports
         # Try the responding member's port next if it is new, and there are no endpoints yet or

@@ -11,7 +11,6 @@ import time
 import uuid
 from collections import Counter
 from collections.abc import Callable
-from pathlib import Path
 from random import Random
 
 import pytest
@@ -20,11 +19,8 @@ import kvorum
 from tests.bindings.driver import Connect, Handle
 from tests.bindings.faults import await_other_leader, isolated, member, network_of, unable_to_commit
 from tests.bindings.locks import await_queue
-from tests.bindings.programs import LANGUAGES
-from tests.bindings.random_programs import check_against_model
-from tests.bindings.routes import NATIVE, Route
+from tests.bindings.routes import Route
 from tests.bindings.workload import Worker, Workload
-from tests.releases import trees
 from tests.seeds import fixed_or_new
 from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
 from tests.system.harness.network import PartitionedCluster
@@ -190,20 +186,3 @@ def test_random_faults(route: Route, cluster: Cluster, connect: Connect, prefix:
         workload.check()
         for worker in workload.workers:
             worker.client.close()
-
-
-@pytest.mark.soak
-@pytest.mark.routes("native")
-def test_a_cluster_of_the_earlier_release(tmp_path: Path, connect: Connect, prefix: bytes) -> None:
-    """It has no sessions, so writes may be ambiguous. None may be applied twice."""
-    cluster = trees.Versions(tmp_path)
-    cluster.source = trees.built(trees.BEFORE_SESSIONS)
-    with cluster:
-        for language in LANGUAGES:
-            client = connect(language, cluster.endpoints)
-            check_against_model(client, prefix, seed=3)
-            client.create("lock", name=prefix + b"earlier", ttl=60).end()
-        with Workload(NATIVE, cluster, connect, prefix, seed=3, is_current=False) as workload:
-            for role in "leader", "follower":
-                strike(cluster, workload, kill, role)
-        workload.check()

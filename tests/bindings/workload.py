@@ -108,19 +108,12 @@ class Worker:
 
 
 class Workload:
-    """On the native route, no call may fail. On the others, writes may.
+    """On the native route, no call may fail. On the others, writes may."""
 
-    Args:
-      is_current: False for a release without sessions. Any call may then fail, and no lock is used.
-    """
-
-    def __init__(
-        self, route: Route, cluster: Cluster, connect: Connect, prefix: bytes, seed: int, *, is_current: bool = True
-    ) -> None:
+    def __init__(self, route: Route, cluster: Cluster, connect: Connect, prefix: bytes, seed: int) -> None:
         self._cluster, self._connect, self._prefix, self._seed = cluster, connect, prefix, seed
         self.route = route
-        self._is_current = is_current
-        self._exactly_once = is_current and route.is_native
+        self._exactly_once = route.is_native
         self._first = head(cluster) + 1
         self._before = {kv.key: kv for kv in contents_of(cluster.endpoint(0), self._first - 1)}
         self._locked = LockedCounter(prefix, exactly_once=self._exactly_once)
@@ -162,7 +155,7 @@ class Workload:
             outcome = self._outcome(client.start(**command_of(op.request)))
             op.returned = time.monotonic()
             if isinstance(outcome, errors.KvorumError):
-                assert not (self._is_current and isinstance(op.request, pb.RangeRequest)), f"a read failed: {outcome}"
+                assert not isinstance(op.request, pb.RangeRequest), f"a read failed: {outcome}"
                 op.error = outcome
             else:
                 op.answer = response_of(op.request, outcome)
@@ -174,8 +167,7 @@ class Workload:
 
         self._repeat(call, PAUSE_SECONDS)
         self._repeat(lambda: self._outcome(worker.increment()), PAUSE_SECONDS)
-        if self._is_current:
-            self._repeat(lock, 4 * PAUSE_SECONDS)
+        self._repeat(lock, 4 * PAUSE_SECONDS)
 
     def _outcome(self, pending: Pending) -> Json | errors.KvorumError:
         try:
@@ -205,7 +197,7 @@ class Workload:
 
             def has_progressed(worker: Worker = worker, before: int = before) -> bool:
                 self._raise_if_broken()
-                return worker.watched_revision() > revision and (worker.locked > before or not self._is_current)
+                return worker.watched_revision() > revision and worker.locked > before
 
             eventually(has_progressed, what=f"an event and a lock in {worker.client.language}")
 

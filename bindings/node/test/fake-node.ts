@@ -40,8 +40,6 @@ export class FakeNode {
   cancellation = true;
   clusterId = 1n;
   leader = 1n;
-  /** Whether it serves watches on the request port. */
-  handOver = true;
   /** The addresses that it advertises in place of its own. */
   advertised: { native?: string; watch?: string } = {};
   /** The connections that have asked for watches. */
@@ -91,7 +89,7 @@ export class FakeNode {
   }
 
   #hello({ record, peer }: Received): pb.DeepPartial<pb.HelloResponse> {
-    if (this.handOver && pb.HelloRequest.decode(record.payload).watches) {
+    if (pb.HelloRequest.decode(record.payload).watches) {
       this.handedOver.push(peer);
       return { header: { clusterId: this.clusterId }, watches: true };
     }

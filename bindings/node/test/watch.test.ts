@@ -6,7 +6,7 @@ import { Text } from "../src/errors";
 import * as pb from "../src/generated/etcd";
 import { methods } from "../src/transport/methods";
 import { Kind } from "../src/transport/wire";
-import { FakeNode, setUp, skipTime } from "./fake-node";
+import { FakeNode, setUp } from "./fake-node";
 
 /** Accepts the next watch at revision 10, after a progress notification that is not the watch's. */
 async function accept(node: FakeNode, header: pb.DeepPartial<pb.ResponseHeader> = { revision: 10 }) {
@@ -168,19 +168,4 @@ test("a watch port of another cluster is replaced by the request port", async (t
   a.advertised = { watch: b.endpoint };
   const [, , { peer }] = await Promise.all([client.watch("k"), accept(b, { clusterId: 2n }), accept(a)]);
   assert.deepEqual(a.handedOver, [peer]);
-});
-
-test("at an older node, a watch uses the watch port, or fails with its address", async (t) => {
-  const { a, b, client } = await setUp(t, { discover: false });
-  a.handOver = false;
-  a.advertised = { native: b.endpoint, watch: b.endpoint };
-  const [watch] = await Promise.all([client.watch("k"), accept(b)]);
-  const hello = a.automatic.get(methods.hello.number)!;
-  let attempts = 0;
-  a.automatic.set(methods.hello.number, (request) => {
-    if (++attempts === 2) skipTime(t, 5000);
-    hello(request);
-  });
-  b.stop();
-  await assert.rejects(watch.batches().next(), { name: "RefusedError", message: new RegExp(b.endpoint.slice(6)) });
 });

@@ -157,11 +157,11 @@ def test_a_forwarded_port_carries_watches_without_broadcasts() -> None:
     assert not harness.created()[1].broadcast
 
 
-def test_a_node_of_an_earlier_release_is_watched_on_its_watch_port() -> None:
+def test_a_request_port_that_keeps_the_connection_gets_no_watch() -> None:
     harness = through("tcp://outside:9")
     answer_hello(harness, watches=False)
-    assert harness.connect().endpoint == "tcp://n1:2"
-    assert harness.created()[1].broadcast
+    assert harness.core.current is None
+    assert harness.sent() == []
 
 
 def test_a_request_port_of_another_cluster_is_not_used() -> None:

@@ -1,16 +1,14 @@
 /** Chooses the way to a member's watch process: docs/internals/protocol.md, "Watches on the request port". */
 import { ignore } from "../deadline";
-import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
+import { Code, UnavailableError } from "../errors";
 import type * as pb from "../generated/etcd";
 import { formatAddress, reachable, type Target } from "./addresses";
 import { type Cluster, ownEndpoints } from "./cluster";
 import type { Connection } from "./connection";
-import { CONNECT_MILLISECONDS, type HandshakeLimit } from "./handshake-limit";
+import type { HandshakeLimit } from "./handshake-limit";
 import { Progress } from "./progress";
 
 const WATCH_PORT_MILLISECONDS = 1000;
-/** A watch port that is unreachable for less than this may belong to a node that is starting. */
-const GRACE_MILLISECONDS = 5000;
 
 export interface WatchLink {
   connection: Connection;
@@ -22,8 +20,6 @@ export interface WatchLink {
 export class WatchPorts {
   /** The watch addresses that have led to another cluster, with the error. */
   readonly #misleading = new Map<string, unknown>();
-  /** For an endpoint without the hand-over: since when each attempt has failed at its watch port. */
-  readonly #unreachableSince = new Map<string, number>();
   /** The endpoints through which watches have worked, so that they need not try the watch port. */
   readonly #serving = new Set<string>();
 
@@ -33,38 +29,28 @@ export class WatchPorts {
   async connect(target: Target, limit: HandshakeLimit): Promise<WatchLink> {
     const { cluster } = this;
     const name = formatAddress(target);
-    const unreachableSince = this.#unreachableSince.get(name);
-    this.#unreachableSince.delete(name);
     if (!cluster.forwarded.has(name) && !this.#serving.has(name)) {
       const { connection, hello } = await cluster.link(target, limit);
       connection.close("done");
       if (!cluster.forwarded.has(name)) {
-        const direct = await this.#watchPort(target, hello, WATCH_PORT_MILLISECONDS).catch(ignore);
+        const direct = await this.#watchPort(target, hello).catch(ignore);
         if (direct) return direct;
       }
     }
     const { connection, hello } = await cluster.link(target, limit, true);
-    if (hello.watches) {
-      this.#serving.add(name);
-      return this.#link(connection, ignore);
+    if (!hello.watches) {
+      connection.close("done");
+      throw new UnavailableError(Code.Unavailable, `${name} has not passed the connection to its watch process`);
     }
-    connection.close("done");
-    try {
-      return await this.#watchPort(target, hello, CONNECT_MILLISECONDS);
-    } catch (error) {
-      const since = unreachableSince ?? performance.now();
-      this.#unreachableSince.set(name, since);
-      const message = `${name} serves watches only on its watch port: ${messageOf(error)}`;
-      if (performance.now() - since < GRACE_MILLISECONDS) throw new UnavailableError(Code.Unavailable, message);
-      throw new RefusedError(Code.FailedPrecondition, message);
-    }
+    this.#serving.add(name);
+    return this.#link(connection, ignore);
   }
 
   #link(connection: Connection, checkId: WatchLink["checkId"]): WatchLink {
     return { connection, checkId, progress: new Progress(connection, () => this.cluster.nextId()) };
   }
 
-  async #watchPort(source: Target, hello: pb.HelloResponse, timeout: number): Promise<WatchLink> {
+  async #watchPort(source: Target, hello: pb.HelloResponse): Promise<WatchLink> {
     const { cluster } = this;
     const own = ownEndpoints(hello);
     if (!own) throw new Error("it has not published the address");
@@ -79,7 +65,7 @@ export class WatchPorts {
         throw error;
       }
     };
-    return cluster.within(timeout, async (deadline) => {
+    return cluster.within(WATCH_PORT_MILLISECONDS, async (deadline) => {
       const targets =
         address.host === source.host ? [{ ...address, ip: source.ip }] : await cluster.resolve(address, deadline);
       let failure: unknown;

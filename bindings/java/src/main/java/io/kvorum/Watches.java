@@ -31,10 +31,8 @@ final class Watches implements Connection.Handler {
     private static final byte[] PROGRESS_OF_ALL = WatchRequest.newBuilder()
             .setProgressRequest(WatchProgressRequest.newBuilder().setAllStreams(true)).build().toByteArray();
     private static final byte[] HAND_OVER = Link.HELLO.toBuilder().setWatches(true).build().toByteArray();
-    /** How long watches wait for a member of an earlier release whose watch port is unreachable. */
-    private static final long UNREACHABLE_NANOS = 5 * Loop.SECOND;
 
-    private enum Route { WATCH_PORT, REQUEST_PORT, WATCH_PORT_OF_OLD_NODE }
+    private enum Route { WATCH_PORT, REQUEST_PORT }
 
     private final Loop loop;
     private final Calls calls;
@@ -49,9 +47,6 @@ final class Watches implements Connection.Handler {
     private Route route;
     /** Whether the connection has reached a watch process of this cluster. */
     private boolean established;
-    /** Why the watch port of an old node cannot be used, and since when. Null if the latest attempt ended otherwise. */
-    private KvorumException unreachable;
-    private long unreachableSince;
     private long lastId;
     /** The stream of an unanswered request for progress, or 0, and the streams whose watches were created by then. */
     private long progressStream;
@@ -72,7 +67,7 @@ final class Watches implements Connection.Handler {
         all.add(watcher);
         waiting.add(watcher);
         Loop.Timer deadline = loop.after(timeoutNanos,
-                () -> fail(watcher, Calls.deadlineExceeded(unreachable != null ? unreachable : calls.obstacle)));
+                () -> fail(watcher, Calls.deadlineExceeded(calls.obstacle)));
         watcher.created.whenComplete((nothing, error) -> deadline.cancel());
     }
 
@@ -101,7 +96,13 @@ final class Watches implements Connection.Handler {
             return;
         }
         String token = calls.login.token(calls);
-        if (token == null || connection == null && !connect() || route == Route.REQUEST_PORT && !established) {
+        if (token == null) {
+            return;
+        }
+        if (connection == null && !connect()) {
+            return;
+        }
+        if (isAwaitingHandOver()) {
             return;
         }
         List<Watcher> oversized = new ArrayList<>();
@@ -115,6 +116,10 @@ final class Watches implements Connection.Handler {
         }
         waiting.clear();
         oversized.forEach(watcher -> fail(watcher, new RefusedException(Errors.INVALID_ARGUMENT, Errors.TOO_LARGE)));
+    }
+
+    private boolean isAwaitingHandOver() {
+        return route == Route.REQUEST_PORT && !established;
     }
 
     private void open(Watcher watcher, String token, byte[] request) {
@@ -134,21 +139,17 @@ final class Watches implements Connection.Handler {
         Optional<Address> watchPort = current.watchAddress();
         if (current != link) {
             link = current;
-            boolean hasPort = link.isDirect() && watchPort.isPresent() && !link.member.servesWatches;
-            route = hasPort ? Route.WATCH_PORT : Route.REQUEST_PORT;
+            route = link.isDirect() && !link.member.servesWatches ? Route.WATCH_PORT : Route.REQUEST_PORT;
         }
         established = false;
-        if (route == Route.REQUEST_PORT) {
+        if (route == Route.WATCH_PORT && watchPort.isPresent()) {
+            connection = new Connection(loop, watchPort.get(), link.turn, Loop.SECOND, curve, this);
+        } else {
+            route = Route.REQUEST_PORT;
             connection = new Connection(loop, link.member.address, link.turn, Connection.GREETING_NANOS, curve, this);
             connection.send(Method.HELLO.number, WireRecord.CALL, 0, ++lastId, HAND_OVER);
-        } else if (watchPort.isPresent()) {
-            long patience = route == Route.WATCH_PORT ? Loop.SECOND : Connection.GREETING_NANOS;
-            connection = new Connection(loop, watchPort.get(), link.turn, patience, curve, this);
-        } else {
-            calls.leave(link.member);
-            calls.link();
         }
-        return connection != null;
+        return true;
     }
 
     private void greeted(WireRecord record) {
@@ -165,11 +166,8 @@ final class Watches implements Connection.Handler {
         } else if (hello.getWatches()) {
             established = true;
             link.member.servesWatches = true;
-            unreachable = null;
         } else {
-            connection.close();
-            connection = null;
-            route = Route.WATCH_PORT_OF_OLD_NODE;
+            connection.end("the node has not passed the connection to its watch process");
         }
     }
 
@@ -209,7 +207,7 @@ final class Watches implements Connection.Handler {
         Watcher watcher = streams.get(record.id());
         if (record.id() == 0) {
             from.end("the node is shutting down");
-        } else if (route == Route.REQUEST_PORT && !established) {
+        } else if (isAwaitingHandOver()) {
             greeted(record);
         } else if (record.id() == progressStream) {
             progressReported(record);
@@ -241,7 +239,6 @@ final class Watches implements Connection.Handler {
             return;
         }
         established = true;
-        unreachable = null;
         refusals.clear();
         if (response.getCreated() && !response.getCanceled() && response.getHeader().getRevision() < watcher.seen) {
             checkHistory(watcher, watcher.stream, watcher.seen);
@@ -307,16 +304,6 @@ final class Watches implements Connection.Handler {
             calls.leave(link, true);
         } else {
             calls.leave(link.member);
-        }
-        if (route != Route.WATCH_PORT_OF_OLD_NODE || established) {
-            unreachable = null;
-            return;
-        }
-        unreachableSince = unreachable == null ? loop.now() : unreachableSince;
-        unreachable = new UnavailableException(Errors.UNAVAILABLE, "cannot reach the watch port, and the member is too "
-                + "old to serve watches on its request port: " + reason.getMessage());
-        if (loop.now() - unreachableSince >= UNREACHABLE_NANOS) {
-            refuse(unreachable);
         }
     }
 

@@ -24,7 +24,6 @@ final class FakeNode implements AutoCloseable {
     private final Queue<Request> requests = new ArrayDeque<>();
     final String endpoint;
     String watchEndpoint;
-    boolean handsOver = true;
     boolean sessions = true;
     boolean cancellation = true;
     int sessionsOpened;
@@ -53,7 +52,7 @@ final class FakeNode implements AutoCloseable {
             } else if (number == Method.HELLO.number) {
                 reply(request, HelloResponse.newBuilder().setSessions(sessions).setRequestBytesMax(1 << 20)
                         .setCancellation(cancellation)
-                        .setWatches(handsOver && request.record().parse(HelloRequest.parser()).getWatches())
+                        .setWatches(request.record().parse(HelloRequest.parser()).getWatches())
                         .addMembers(Endpoint.newBuilder().setNative(endpoint).setWatch(watchEndpoint)).build());
             } else if (number == Method.SESSION_OPEN.number) {
                 reply(request, SessionOpenResponse.newBuilder()
