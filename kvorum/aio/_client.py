@@ -10,18 +10,17 @@ from __future__ import annotations
 import asyncio
 import functools
 import io
-import os
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import aclosing, asynccontextmanager
-from random import Random
 from typing import IO, TYPE_CHECKING, Any, Concatenate, Self, TypeVar, Unpack, cast
 
 from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
+from kvorum._client.base import BaseClient
 from kvorum._client.iterators import guarded_async
 from kvorum._connections.call_transport import CallTransport
-from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
+from kvorum._connections.etcd3 import with_hint
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper
@@ -30,24 +29,20 @@ from kvorum.aio.watch import Events, Responses, Watcher
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
 from kvorum.core.api import Request
-from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
+from kvorum.core.call import Call, positive
 from kvorum.core.callers import busiest_callers
-from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import Connection
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import Identity, identity_of
-from kvorum.core.login import NEVER, Login
+from kvorum.core.login import NEVER
 from kvorum.core.prefix_watch import set_prefix
-from kvorum.core.protocols import DEFAULT_ENDPOINT
 from kvorum.core.range_stream import Stream
 from kvorum.core.read_ahead import ReadAhead
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
-from kvorum.keys import Keyring
 from kvorum.results import KVMetadata
 from kvorum.sync.client import Client as SyncClient
-from kvorum.sync.client import second_client
 from kvorum.txn import Key, Transactions, Txn
 
 if TYPE_CHECKING:
@@ -91,7 +86,7 @@ def _pair_stream_method[**P](
     return method
 
 
-class Client(BrowseMethods):
+class Client(BaseClient, BrowseMethods):
     """The asyncio client of a kvorum cluster, for one event loop. Close it, or use it in an `async with`.
 
     It has the methods of kvorum.Client as coroutines, with the same arguments, results and errors. If a task is
@@ -100,49 +95,15 @@ class Client(BrowseMethods):
     The constructor's arguments are those of kvorum.Client.
     """
 
-    def __init__(
-        self,
-        endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
-        port: int | str | None = None,
-        *,
-        timeout: float | None = TIMEOUT_SECONDS,
-        discover: bool = True,
-        spread: bool = True,
-        dial_timeout: float = DIAL_SECONDS,
-        user: str | None = None,
-        password: str | None = None,
-        curve_server_key: str | os.PathLike[str] | None = None,
-        curve_client_key: str | os.PathLike[str] | None = None,
-        exactly_once: bool = True,
-        host: str | None = None,
-        ca_cert: str | os.PathLike[str] | None = None,
-        cert_key: str | os.PathLike[str] | None = None,
-        cert_cert: str | os.PathLike[str] | None = None,
-        grpc_options: object = None,
-    ) -> None:
-        rule = rule_of(ca_cert, cert_cert, cert_key, grpc_options, has_curve=bool(curve_server_key))
-        self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
-        """The default timeout of a call, in seconds."""
-        self._channel = Channel.to(
-            endpoints_of(endpoints, host, port, rule),
-            Random(),
-            discover=discover,
-            spread=spread,
-            dial_seconds=positive(dial_timeout),
-            login=Login.of(user, password),
-            exactly_once=exactly_once,
-        )
-        keys = self._keys = Keyring.of_arguments(curve_server_key, curve_client_key)
+    def _set_up(self) -> None:
         self._driver: ChannelDriver[Connection] = ChannelDriver(
-            self._channel, self._run_callbacks, self._restart, keys, CallTransport
+            self._channel, self._run_callbacks, self._restart, self._keys, CallTransport
         )
         self._calls: dict[Call, None] = {}  # the calls that a task waits for
-        self._watcher = Watcher(self, self._channel, discover, keys)
-        self._keeper = LeaseKeeper(self.call, second_client(SyncClient, self._channel, keys, discover, user, password))
-        self._new_second = second_client(Client, self._channel, keys, discover, user, password)
+        self._watcher = Watcher(self, self._channel, self._discover, self._keys)
+        self._keeper = LeaseKeeper(self.call, self._second_client(SyncClient))
+        self._new_second = self._second_client(Client)
         self._second_clients: set[Client] = set()  # the clients of running snapshots
-        self._closed = False
-        self._port_hint = port_hint(endpoints, port, rule)
 
     async def call(self, request: Request[T]) -> T:
         """Send a request of kvorum.core.api and wait for its response."""
@@ -486,12 +447,7 @@ class Client(BrowseMethods):
         """Request a progress notification for every watch. See kvorum.Client.request_progress()."""
         self._watcher.request_progress()
 
-    # ---- connection state and closing
-
-    @property
-    def via(self) -> str:
-        """The connected endpoint, or the one to be tried next."""
-        return self._channel.via
+    # ---- closing
 
     async def close(self) -> None:
         """Close the connections, end the watches and stop renewing leases.

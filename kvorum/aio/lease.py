@@ -17,6 +17,7 @@ from typing import Any, cast
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._client.interfaces import RenewerClient
+from kvorum._client.keeper import BaseKeeper
 from kvorum._client.renewer import Renewer
 from kvorum._connections import waiting as _waiting
 from kvorum.core import api
@@ -24,7 +25,6 @@ from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.hello import KeyRefused
 from kvorum.core.lease import HeldLease, LeaseHandle, grant
-from kvorum.sync.lease import BaseKeeper
 
 __all__ = ["Lease"]
 

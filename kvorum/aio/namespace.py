@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Unpack
 
+from kvorum._client.namespace import BaseView
 from kvorum.aio.lease import LeaseKeeper
 from kvorum.aio.watch import Responses
 from kvorum.core.namespace import Namespace
 from kvorum.core.watch import WatchOptions
 from kvorum.results import WatchResponse
-from kvorum.sync.namespace import BaseView
 from kvorum.txn import Key
 
 

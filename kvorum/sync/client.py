@@ -4,34 +4,28 @@ from __future__ import annotations
 
 import io
 import itertools
-import os
 import threading
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager
-from random import Random
 from time import monotonic
-from typing import IO, TYPE_CHECKING, Concatenate, Protocol, Self, TypeVar, Unpack, cast
+from typing import IO, TYPE_CHECKING, Concatenate, Self, TypeVar, Unpack, cast
 
 from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
+from kvorum._client.base import BaseClient
 from kvorum._client.iterators import guarded
-from kvorum._client.renewer import CALL_SECONDS
-from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
+from kvorum._connections.etcd3 import with_hint
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
 from kvorum.core.api import Request
-from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
+from kvorum.core.call import Call, positive
 from kvorum.core.callers import busiest_callers
-from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import Identity, identity_of
-from kvorum.core.login import Login
-from kvorum.core.protocols import DEFAULT_ENDPOINT
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch
-from kvorum.keys import Keyring
 from kvorum.results import KVMetadata, Member
 from kvorum.sync.browse import BrowseMethods
 from kvorum.sync.engine import Engine
@@ -88,7 +82,7 @@ def _pair_stream_method[**P](
     return method
 
 
-class Client(WatchMethods, BrowseMethods):
+class Client(BaseClient, WatchMethods, BrowseMethods):
     """The blocking client of a kvorum or etcd cluster. It is thread-safe. Close it, or use it in a `with`.
 
     It connects when the first call needs it, to one endpoint at a time. When that endpoint fails, it moves on to the
@@ -127,51 +121,11 @@ class Client(WatchMethods, BrowseMethods):
       OSError: a CURVE key file cannot be read.
     """
 
-    def __init__(
-        self,
-        endpoints: str | Iterable[str] = DEFAULT_ENDPOINT,
-        port: int | str | None = None,
-        *,
-        timeout: float | None = TIMEOUT_SECONDS,
-        discover: bool = True,
-        spread: bool = True,
-        dial_timeout: float = DIAL_SECONDS,
-        user: str | None = None,
-        password: str | None = None,
-        curve_server_key: str | os.PathLike[str] | None = None,
-        curve_client_key: str | os.PathLike[str] | None = None,
-        exactly_once: bool = True,
-        host: str | None = None,
-        ca_cert: str | os.PathLike[str] | None = None,
-        cert_key: str | os.PathLike[str] | None = None,
-        cert_cert: str | os.PathLike[str] | None = None,
-        grpc_options: object = None,
-    ) -> None:
-        rule = rule_of(ca_cert, cert_cert, cert_key, grpc_options, has_curve=bool(curve_server_key))
-        self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
-        """The default timeout of a call, in seconds."""
-        listed = endpoints_of(endpoints, host, port, rule)
-
-        def new_channel() -> Channel:
-            return Channel.to(
-                listed,
-                Random(),
-                discover=discover,
-                spread=spread,
-                dial_seconds=positive(dial_timeout),
-                login=Login.of(user, password),
-                exactly_once=exactly_once,
-            )
-
-        self._keys = Keyring.of_arguments(curve_server_key, curve_client_key)
-        self._engine = Engine(new_channel, self._keys)
-        self._channel = self._engine.channel
-        self._closed = False
-        self._port_hint = port_hint(endpoints, port, rule)
-        self._discover = discover
+    def _set_up(self) -> None:
+        self._engine = Engine(self._channel, self._new_channel, self._keys)
         self._starting = threading.RLock()  # a signal handler may take it again
         self._watches: WatchThread | None = None
-        self._new_second = second_client(Client, self._channel, self._keys, discover, user, password)
+        self._new_second = self._second_client(Client)
         self._second_clients: set[Client] = set()  # the clients of running snapshots
         self._keeper = LeaseKeeper(self, self._new_second)
         self._callbacks: dict[int, Watch] = {}
@@ -485,12 +439,7 @@ class Client(WatchMethods, BrowseMethods):
         """The number of unfinished calls of all threads."""
         return self._engine.load
 
-    # ---- connection state and closing
-
-    @property
-    def via(self) -> str:
-        """The connected endpoint, or the one to be tried next."""
-        return self._channel.via
+    # ---- closing
 
     def close(self) -> None:
         """Close the connections, end the watches and stop renewing leases.
@@ -542,40 +491,14 @@ class Client(WatchMethods, BrowseMethods):
         return hello, channel.address, login.token if login is not None else b""
 
 
-class _AnyClient(Protocol):
-    _channel: Channel
-    _keys: Keyring
+def write_snapshot(client: Client, file: IO[bytes] | io.BufferedIOBase, progress: Callable[[int, int], object]) -> None:
+    """Like Client.snapshot(), for a client that does nothing else and so needs no second connection."""
+    client._write_snapshot(SnapshotReader(client.timeout), file, progress, is_shared=False)
 
 
-def second_client[C: "_AnyClient"](
-    kind: Callable[..., C], channel: Channel, keys: Keyring, discover: bool, user: str | None, password: str | None
-) -> Callable[[], C]:
-    """Return a function that creates another client of the class `kind`, for lease renewals or a snapshot.
-
-    `channel` and `keys` are the first client's. The new client has its own connections, but starts at the same member,
-    with the same CURVE keys and auth token.
-    """
-
-    def connect() -> C:
-        second = kind(
-            [channel.address, *channel.endpoints.given()],
-            timeout=CALL_SECONDS,
-            discover=discover,
-            spread=False,
-            dial_timeout=channel.dial_seconds,
-            user=user,
-            password=password,
-            exactly_once=False,  # the renewer's writes are safe to repeat, and it repeats them
-        )
-        second._channel.endpoints.learn(channel.endpoints.proven(), proven=True)
-        second._channel.endpoints.learn(channel.endpoints)
-        second._keys.adopt(keys)
-        second._channel.cluster = channel.cluster
-        if second._channel.login is not None and channel.login is not None:
-            second._channel.login.adopt(channel.login)
-        return second
-
-    return connect
+def snapshot_chunks(client: Client, reader: SnapshotReader, timeout: float) -> Generator[bytes]:
+    """Yield the chunks of a snapshot over the client's own connection. `timeout` limits the wait for each."""
+    return download(reader, client.call, client._engine, timeout)
 
 
 client = Client

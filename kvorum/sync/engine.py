@@ -62,11 +62,11 @@ _NO_CALL = Call(0, b"", 0.0)
 class Engine:
     """Does the I/O of a synchronous client's calls, in the threads that wait for them.
 
-    `new_channel` creates the state machine for the calls (kvorum.core.channel). It is called again for a spare engine.
+    `channel` is the state machine for the calls (kvorum.core.channel). `new_channel` creates one for a spare engine.
     """
 
-    def __init__(self, new_channel: Callable[[], Channel], keys: Keyring) -> None:
-        self.channel = new_channel()
+    def __init__(self, channel: Channel, new_channel: Callable[[], Channel], keys: Keyring) -> None:
+        self.channel = channel
         self._new_channel = new_channel
         self._keys = keys
         self._io: tuple[Poller, CallTransport] | None = None
@@ -110,7 +110,7 @@ class Engine:
         if self._in_callback:
             raise RuntimeError("a callback must not wait for a call: it would wait forever")
         if self._spare is None:
-            spare = Engine(self._new_channel, self._keys)
+            spare = Engine(self._new_channel(), self._new_channel, self._keys)
             spare.channel.cluster = self.channel.cluster
             self._spare = spare
         return self._spare.available()

@@ -17,13 +17,14 @@ from typing import Any
 
 from kvorum import errors
 from kvorum._client.interfaces import RenewerClient, SyncClient
+from kvorum._client.keeper import BaseKeeper
 from kvorum._client.renewer import Renewer
 from kvorum._client.workers import Workers
 from kvorum._connections import waiting as _waiting
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.hello import KeyRefused
-from kvorum.core.lease import Cleanup, HeldLease, LeaseHandle, grant
+from kvorum.core.lease import HeldLease, LeaseHandle, grant
 
 __all__ = ["Lease"]
 
@@ -87,34 +88,6 @@ class Lease(LeaseHandle):
         """Revoke the lease. An unreachable cluster is not an error, because the lease expires anyway."""
         with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, KeyRefused, ClientClosed):
             self.revoke()
-
-
-class BaseKeeper:
-    """The base of both clients' LeaseKeeper. It passes work to the Renewer, the thread that keeps leases alive.
-
-    A client of namespace() has a keeper of its own, with its key `prefix`, but shares the Renewer. For locks and
-    elections, guard() reports the deletion of a key as a loss, and finish() retries a cleanup in the background.
-    """
-
-    def __init__(self, renewer: Renewer, prefix: bytes) -> None:
-        self.renewer = renewer
-        self.prefix = prefix
-
-    def refreshed(self, held: HeldLease, ttl: int, sent_at: float) -> None:
-        self.renewer.refreshed(held, ttl, sent_at)
-
-    def drop(self, lease: LeaseHandle) -> None:
-        lease.let_go()
-
-    def guard(self, key: bytes, created: int, seen: int, ending: Ending) -> None:
-        self.renewer.guard(key, created, seen, ending)
-
-    def finish(self, cleanup: Cleanup) -> None:
-        self.renewer.finish(cleanup)
-
-    def close(self) -> None:
-        """Stop the renewals. The leases are not revoked; each expires after its TTL."""
-        self.renewer.close()
 
 
 class LeaseKeeper(BaseKeeper):

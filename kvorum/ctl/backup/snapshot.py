@@ -22,7 +22,6 @@ from kvorum._shared.backup import daily_record, snapshot_file
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.cli import progress
 from kvorum._shared.filesystem import atomic_write
-from kvorum.core.snapshot import SnapshotReader
 from kvorum.ctl.backup.rotated_files import Setback
 from kvorum.ctl.backup.rotation import Rotation
 from kvorum.ctl.backup.space import MemberSpace
@@ -31,7 +30,7 @@ from kvorum.ctl.base.errors import Exit, Failure, warn
 from kvorum.ctl.base.options import Command, Group, Settings, with_settings
 from kvorum.ctl.base.parameter_types import Duration
 from kvorum.ctl.base.printer import SnapshotStatus
-from kvorum.sync.client import Client
+from kvorum.sync.client import Client, write_snapshot
 
 ATTEMPTS = 3
 """How many times the download of a snapshot is started if its connections fail."""
@@ -197,7 +196,7 @@ def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callabl
 
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                client._write_snapshot(SnapshotReader(client.timeout), file, advance, is_shared=False)
+                write_snapshot(client, file, advance)
                 return
             except (errors.ConnectionLost, errors.DeadlineExceeded) as error:
                 # Retries are for a connection that breaks, or stalls in the middle of a transfer. A timeout with an

@@ -23,6 +23,7 @@ import click
 from click.core import ParameterSource
 
 from kvorum import errors
+from kvorum._client.base import adopt_keys
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
 from kvorum.core.hello import KeyRefused
 from kvorum.core.login import Token
@@ -147,7 +148,7 @@ class Settings:
             )
         except (ValueError, OSError) as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
-        client._keys.adopt(self._keys)
+        adopt_keys(client, self._keys)
         return client
 
     @contextmanager

@@ -20,6 +20,7 @@ import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
+from kvorum._client.base import address_of
 from kvorum._shared.cli import progress
 from kvorum.core import api
 from kvorum.core.call import Call
@@ -259,7 +260,7 @@ def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, au
         _own_prefix(settings, client, prefix, auto_compact=auto_compact, auto_defrag=auto_defrag) as own,
     ):
         measured = client.via
-        url = client._channel.address
+        url = address_of(client)
         before = _memory(connections, measured, url, "before")
         what = f"{chosen.limit} key-value pairs, 1024 bytes per key-value, {chosen.clients} concurrent clients"
         print(f"Start data scale check for work load [{what}].", flush=True)

@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl, quote, urlencode
 
 from flask import abort, current_app, g, request, url_for
 
+from kvorum._client.base import connection_of
 from kvorum.ctl.console.sampler import Sampler
 from kvorum.ctl.console.throttle import Throttle
 from kvorum.sync.client import Client
@@ -59,7 +60,7 @@ def epoch() -> Epoch:
         shared = console()
         hello = shared.client.hello()
         shared.seen_instances.add(hello.instance_id)
-        connection = None if hello.instance_id else shared.client._channel.current
+        connection = None if hello.instance_id else connection_of(shared.client)
         g.epoch = Epoch(connection, len(shared.seen_instances), hello.header.raft_term)
     found: Epoch = g.epoch
     return found

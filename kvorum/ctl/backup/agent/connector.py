@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from time import monotonic
 
 from kvorum import errors
+from kvorum._client.base import login_of
 from kvorum.sync.client import Client
 
 DIAL_SECONDS = 1.0
@@ -70,7 +71,7 @@ class Connector:
 
     def await_login(self, client: Client) -> None:
         """Wait until a new client is connected and logged in. Raises KvorumError."""
-        login = client._channel.login
+        login = login_of(client)
         deadline = monotonic() + LOGIN_WAIT_SECONDS
         while True:
             try:

@@ -9,6 +9,7 @@ from time import monotonic
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.base import address_of
 from kvorum._shared.backup.layout import Position, RecordedHash
 from kvorum._shared.overview.addresses import PIN, addresses
 from kvorum.core.client_urls import TLS_SCHEMES
@@ -16,8 +17,7 @@ from kvorum.core.hello import KeyRefused
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.ctl.backup.agent.connector import Connector
 from kvorum.ctl.backup.agent.snapshot_scan import SnapshotScan
-from kvorum.sync.client import Client
-from kvorum.sync.snapshot import download
+from kvorum.sync.client import Client, snapshot_chunks
 
 POLL_TIMEOUT = 1.5
 """How long the agent waits for changes before it tries another member. It doubles with each timeout, for slow links."""
@@ -98,7 +98,7 @@ class ClusterSource:
         via = client.via.removeprefix("tcp://")
         found = addresses(client.hello(timeout=self._timeout), members, via)
         # A backup that was asked to use TLS must not move to a URL without it.
-        schemes = ("https://",) if client._channel.address.startswith(TLS_SCHEMES) else ("tcp://", "http://")
+        schemes = ("https://",) if address_of(client).startswith(TLS_SCHEMES) else ("tcp://", "http://")
         return [
             address
             for route in found.values()
@@ -124,7 +124,7 @@ class ClusterMember:
     def snapshot(self) -> Iterator[bytes]:
         """Yield the chunks of a snapshot. The caller may take any time for a chunk. The member abandons the snapshot
         when the connection is closed."""
-        chunks = download(self._reader, self._client.call, self._client._engine, TIMEOUT)
+        chunks = snapshot_chunks(self._client, self._reader, TIMEOUT)
         threading.Thread(target=self._hold, name="kvorum-hold", daemon=True).start()
         while not self._reader.done:
             if self._stopping.is_set():
