@@ -13,19 +13,17 @@ token that is older than one it has seen. If the resource is a key in this store
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable
+from contextvars import Context
 from functools import partial
 from typing import Any, Self
-from weakref import ref
 
 from kvorum import etcd_pb2 as pb
 from kvorum._client.interfaces import Keeper, KeptLease, SyncClient
 from kvorum._client.steps import Steps, run, within
 from kvorum._connections import waiting as _waiting
 from kvorum.core import api
-from kvorum.recipes.callers import Caller, thread_caller
-from kvorum.recipes.owners import Owners, OwnerUnknown
+from kvorum.recipes.owners import Owner, Owners, required, this_thread
 from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
 from kvorum.txn import Key
 
@@ -42,7 +40,7 @@ class Holder:
     def _entry(self) -> QueueEntry | None:
         """The acquisition's entry in the lock's wait queue, or None if there is no acquisition.
 
-        Raises OwnerUnknown if threads or tasks share a Lock, and it cannot tell whose acquisition the caller means.
+        A Lock raises RuntimeError if the caller may mean the acquisition of another thread or task.
         """
         raise NotImplementedError
 
@@ -54,23 +52,17 @@ class Holder:
     @property
     def token(self) -> int:
         """The fencing token: the revision at which this holder joined the queue. It grows from holder to holder."""
-        return _required(self._entry()).revision
+        return required(self._entry()).revision
 
     @property
     def key(self) -> bytes:
         """The holder's key. It exists as long as the lock is held."""
-        return _required(self._entry()).key
+        return required(self._entry()).key
 
     @property
     def held(self) -> pb.Compare:
         """A comparison that holds while the lock is held, for a transaction that must not run otherwise."""
-        return _required(self._entry()).is_mine
-
-
-def _required(entry: QueueEntry | None) -> QueueEntry:
-    if entry is None:
-        raise RuntimeError("this lock is not held, or not by this thread or task: use Lock.take() to pass it on")
-    return entry
+        return required(self._entry()).is_mine
 
 
 def checking(entry: QueueEntry | None) -> Steps[None]:
@@ -79,7 +71,7 @@ def checking(entry: QueueEntry | None) -> Steps[None]:
     This is the generator of steps (kvorum._client.steps) that check() runs.
     """
     try:
-        yield from _required(entry).confirm()
+        yield from required(entry).confirm()
     except EntryLost as lost:
         raise LockLost(str(lost)) from None
 
@@ -137,22 +129,12 @@ class BaseLock(Holder):
         self._new_entry = partial(QueueEntry, keeper, queue_prefix(name), ttl, lease)
         self._on_lost = on_lost
         self._owners = Owners()
-        self._leaving: QueueEntry | None = None  # the acquisition being released, until that has succeeded
 
-    def _caller(self) -> Caller:
-        return thread_caller()
+    def _caller(self) -> Owner:
+        return this_thread()
 
     def _entry(self) -> QueueEntry | None:
         return self._owners.find(self._caller())
-
-    def is_acquired(self) -> bool:
-        """Whether the lock was acquired and is not known to be lost. It may be lost at any moment: see `held`."""
-        try:
-            entry = self._owners.find(self._caller(), uncontested=True)
-        except OwnerUnknown as unknown:
-            warnings.warn(str(unknown), RuntimeWarning, stacklevel=2)
-            return False
-        return entry is not None and entry.holds
 
     def _wait(self, entry: QueueEntry, timeout: float | None, report: Callable[[], object]) -> Steps[bool]:
         on_lost = self._on_lost and report
@@ -162,66 +144,45 @@ class BaseLock(Holder):
             raise LockLost(str(lost)) from None
 
     def _take(self, entry: QueueEntry, timeout: float | None, hold: Holder) -> Steps[None]:
-        if not (yield from self._wait(entry, timeout, partial(self._report_loss, hold))):
+        if not (yield from self._wait(entry, timeout, partial(self._call_on_lost, hold))):
             raise TimeoutError(f"the lock {self._name!r} was not acquired within {timeout:g} s")
 
-    def _report_loss(self, holder: Holder, owner: ref[Caller] | None = None) -> object:
-        if owner is not None:
-            self._owners.act_for(owner)
+    def _call_on_lost(self, holder: Holder) -> object:
         return self._on_lost and self._on_lost(holder)
 
-    def _acquiring(self, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
-        """The generator of steps that acquire() runs, bound to the thread or task that calls this method.
+    def _report_loss(self, entry: QueueEntry) -> object:
+        """Call `on_lost` with this Lock, as a new owner that has the lost acquisition `entry`."""
+        raise NotImplementedError
 
-        Call this method in the thread or task that is to own the lock. The steps may then run in another task.
-        """
-        self._owners.act_for(ref(caller := self._caller()))
-        return self._acquire(entry, timeout, caller)
+    def _acquire(self, owner: Owner, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
+        """Wait for the lock, and record the acquisition as the owner's. False after `timeout` seconds."""
+        self._owners.begin(owner)
+        is_granted = yield from self._wait(entry, timeout, partial(self._report_loss, entry))
+        if is_granted:
+            self._owners.grant(owner, entry)
+        return is_granted
 
-    def _acquire(self, entry: QueueEntry, timeout: float | None, caller: Caller) -> Steps[bool]:
-        """Wait for the lock, and record `caller` as its owner. False after `timeout` seconds.
-
-        Raises RuntimeError if `caller` holds the lock already and runs these steps itself, which would deadlock. If
-        another task runs them, `caller` can still release the lock, so that task may wait.
-        """
-        if caller is self._caller() and (earlier := self._owners.own(caller)) is not None and earlier.holds:
-            raise RuntimeError("this lock is held already")
-        self._owners.begin(entry, caller)
-        try:
-            return (yield from self._wait(entry, timeout, partial(self._report_loss, self, ref(caller))))
-        finally:
-            self._owners.end(entry, caller)
-
-    def _release(self, entry: QueueEntry | None, caller: Caller) -> Steps[bool]:
-        """Release the acquisition `entry`. False if it had been lost.
-
-        If `entry` is None, repeats the last release that has failed, or raises RuntimeError if there is none.
-        """
-        self._leaving = entry = _required(entry or self._leaving)
-        self._owners.releasing(entry, caller)
+    def _release(self, owner: Owner, entry: QueueEntry) -> Steps[bool]:
+        """Release the owner's acquisition. False if it had been lost. After an error, the owner can call this again."""
         released = yield from entry.leave()
-        if self._leaving is entry:
-            self._leaving = None
+        self._owners.forget(owner, entry)
         return released
-
-    def _exit(self, entry: QueueEntry | None, caller: Caller) -> Steps[None]:
-        self._owners.exit_block(caller)
-        if entry is not None:  # not released inside the block
-            yield from self._release(entry, caller)
 
 
 class Lock(BaseLock, SyncHolder):
     """A distributed lock. Threads that share it wait for each other. It is not reentrant, but can be reused.
 
-    take() returns a handle for one acquisition. acquire() and `with` store the acquisition in the Lock instead, where
-    release() and the properties find the acquisition that the calling thread has made.
+    take() returns a handle for one acquisition, which any thread may use. acquire() and `with` store the acquisition in
+    the Lock instead, for the calling thread alone. In a thread without an acquisition, release(), check(), refresh()
+    and the properties raise RuntimeError. is_acquired() and wait_lost() return False there, but raise RuntimeError too
+    if that thread has never called acquire(), and another has an acquisition.
 
     Args:
       name: the name of the lock, the same for all processes.
       ttl: the lease's TTL in seconds. If the holder dies, the lock is released after this time.
       lease: hold the lock with this lease instead of a new one. It is not revoked when the lock is released.
       on_lost: called in another thread if the lock is lost while it is held. Its argument is the Hold after take(), and
-        the Lock after acquire() or `with`.
+        the Lock after acquire() or `with`. It may read and release the lost acquisition.
     """
 
     def __init__(
@@ -253,16 +214,19 @@ class Lock(BaseLock, SyncHolder):
         Raises LockLost: the lease ended while waiting.
         """
         entry = self._new_entry()
-        return run(self._client, self._acquiring(entry, timeout), entry.abandon)
+        return run(self._client, self._acquire(self._caller(), entry, timeout), entry.abandon)
 
     def release(self) -> bool:
-        """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
-        entry = None
+        """Release this thread's acquisition. False if it had been lost.
+
+        After an error of the cluster, the release is finished in the background.
+
+        Raises RuntimeError: this thread has no acquisition.
+        """
         try:
-            entry = self._entry() or self._owners.orphan_for(self._caller())
-            return run(self._client, self._release(entry, self._caller()))
-        except BaseException:
-            self._abandon(entry)
+            return run(self._client, self._release(self._caller(), required(self._entry())))
+        except BaseException:  # also an interrupt before the first step
+            self._abandon(self._caller())
             raise
 
     def refresh(self) -> None:
@@ -270,27 +234,34 @@ class Lock(BaseLock, SyncHolder):
 
         The lease is also renewed in the background.
         """
-        self._client.call(api.refresh_lease(_required(self._entry()).lease.id))
+        self._client.call(api.refresh_lease(required(self._entry()).lease.id))
         self.check()
 
     def __enter__(self) -> Self:
+        self._owners.refuse_nested_block(self._caller())
         self.acquire()
         self._owners.enter_block(self._caller())
         return self
 
     def __exit__(self, *_: object) -> None:
-        entry = None
+        owner = None
         try:
-            entry = self._owners.of_block(self._caller())
-            run(self._client, self._exit(entry, self._caller()))
-        except BaseException:
-            self._abandon(entry)
+            owner = self._owners.end_block(self._caller())
+            entry = self._owners.own(owner)
+            if entry is not None and entry.granted:  # not released inside the block
+                run(self._client, self._release(owner, entry))
+        except BaseException:  # also an interrupt before the first step
+            self._abandon(owner or self._caller())
             raise
 
-    def _abandon(self, entry: QueueEntry | None) -> None:
-        """Have the client finish a failed release in the background.
-
-        If `entry` is None, the release was interrupted before it found the acquisition, and the caller's own is used.
-        """
-        if (entry := entry or self._owners.own(self._caller())) is not None:
+    def _abandon(self, owner: Owner) -> None:
+        """Have the client release the owner's acquisition in the background, if it has one."""
+        if (entry := self._owners.own(owner)) is not None:
             entry.abandon()
+
+    def _report_loss(self, entry: QueueEntry) -> None:
+        def report() -> None:
+            with self._owners.lend(self._caller(), entry):
+                self._call_on_lost(self)
+
+        Context().run(report)  # the thread also runs other callbacks, and a new context makes it a new owner

@@ -8,14 +8,15 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Self
 
 from kvorum._client.aio_steps import run
 from kvorum._client.interfaces import AsyncClient, KeptLease
 from kvorum._connections import waiting as _waiting
-from kvorum.recipes.callers import Caller
 from kvorum.recipes.lock import BaseLock, Holder, checking
-from kvorum.recipes.queue import QueueEntry, abandoning
+from kvorum.recipes.owners import Owner, required
+from kvorum.recipes.queue import QueueEntry
 from kvorum.txn import Key
 
 __all__: list[str] = []
@@ -27,7 +28,7 @@ def _coroutine_function[F: Callable[..., Coroutine[Any, Any, Any]]](function: F)
     """Mark a function that returns a coroutine, so that `inspect` reports it as an `async def`.
 
     Frameworks await only such functions. A Lock's methods cannot be a real `async def`, because they must identify the
-    calling task, and asyncio.wait_for() and shield() run a coroutine's body in another task.
+    calling task, and asyncio.shield() and create_task() run a coroutine's body in another task.
     """
     return inspect.markcoroutinefunction(function)
 
@@ -86,7 +87,8 @@ class Hold(AsyncHolder):
 class Lock(BaseLock, AsyncHolder):
     """A distributed lock: kvorum.recipes.Lock for asyncio.
 
-    Tasks may share it. The event loop calls `on_lost`, which may be `async`.
+    Tasks may share it. An acquisition belongs to the task that calls acquire(), even if another task awaits the result.
+    The event loop calls `on_lost`, which may be `async`.
     """
 
     def __init__(
@@ -101,16 +103,14 @@ class Lock(BaseLock, AsyncHolder):
         super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
 
-    def _caller(self) -> Caller:
+    def _caller(self) -> Owner:
         try:
             return asyncio.current_task() or super()._caller()
         except RuntimeError:  # a thread without an event loop
             return super()._caller()
 
     def _finder(self) -> _Find:
-        own = self._owners.own(caller := self._caller())
-        # The caller's own acquisition is fixed now. Any other is looked for when the coroutine runs.
-        return lambda: own or self._owners.find(caller)
+        return partial(self._owners.find, self._caller())
 
     async def take(self, timeout: float | None = None) -> Hold:
         """Wait for the lock, and return this acquisition of it: `async with await lock.take() as hold`.
@@ -130,22 +130,48 @@ class Lock(BaseLock, AsyncHolder):
         Raises LockLost: the lease ended while waiting.
         """
         entry = self._new_entry()
-        return run(self._client, self._acquiring(entry, timeout), entry.abandon)
+        return run(self._client, self._acquire(self._caller(), entry, timeout), entry.abandon)
 
     @_coroutine_function
     def release(self) -> Coroutine[Any, Any, bool]:
-        """Release the lock. False if it had been lost. After an error, the release is finished in the background."""
-        return self._run_release(self._finder(), self._caller())
+        """Release this task's acquisition. False if it had been lost.
 
-    async def _run_release(self, find: _Find, caller: Caller) -> bool:
-        entry = find()
-        return await run(self._client, self._release(entry, caller), abandoning(entry), shielded=True)
+        After an error of the cluster, the release is finished in the background.
+
+        Raises RuntimeError: this task has no acquisition.
+        """
+        return self._run_release(self._caller())
+
+    async def _run_release(self, owner: Owner) -> bool:
+        entry = required(self._owners.find(owner))
+        return await run(self._client, self._release(owner, entry), entry.abandon, shielded=True)
 
     async def __aenter__(self) -> Self:
+        self._owners.refuse_nested_block(self._caller())
         await self.acquire()
         self._owners.enter_block(self._caller())
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        entry = self._owners.of_block(self._caller())
-        await run(self._client, self._exit(entry, self._caller()), abandoning(entry), shielded=True)
+        owner = self._owners.end_block(self._caller())
+        entry = self._owners.own(owner)
+        if entry is not None and entry.granted:  # not released inside the block
+            await self._run_release(owner)
+
+    def _report_loss(self, entry: QueueEntry) -> asyncio.Task[None]:
+        async def report() -> None:
+            with self._owners.lend(self._caller(), entry):
+                result = self._call_on_lost(self)
+                if inspect.isawaitable(result):
+                    await result
+
+        # Eager, so that a shutdown cannot cancel the task before it has called on_lost.
+        task = asyncio.Task(report(), loop=asyncio.get_running_loop(), eager_start=True)
+        task.add_done_callback(_raise_failure)
+        return task
+
+
+def _raise_failure(task: asyncio.Task[None]) -> None:
+    """Pass a task's exception to the event loop's handler now, rather than when the task is collected."""
+    if not task.cancelled():
+        task.result()
