@@ -5,8 +5,6 @@ is lost meanwhile. No other thread or task can read or release it, with two exce
 known: `on_lost` is lent the lost one, and the end of a `with` block releases the block's, wherever it runs.
 
 Nothing here takes a mutex, so signal handlers may use it.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -18,8 +16,6 @@ from contextvars import ContextVar
 from weakref import WeakKeyDictionary
 
 from kvorum.recipes.queue import QueueEntry
-
-__all__: list[str] = []
 
 type Owner = object
 """An asyncio task, or a result of this_thread()."""

@@ -25,8 +25,6 @@ client's background thread or task, remove whatever may exist:
     a known key            is deleted if it still has its create revision
     a join in doubt        its key is deleted whenever it appears, until each such join has been seen or for
                            DOUBT_SECONDS, also if a later join has succeeded. The entry keeps its claim.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -49,8 +47,6 @@ from kvorum.errors import Compacted, KvorumError, LeaseNotFound, NoSpace
 from kvorum.recipes.writes import Write
 from kvorum.results import KVMetadata
 from kvorum.txn import Key, to_bytes
-
-__all__: list[str] = []
 
 WITHDRAW_SECONDS = 2.0
 """How long withdraw() tries to remove an entry before it leaves that to the lease renewer."""

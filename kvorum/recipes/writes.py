@@ -12,8 +12,6 @@ paused member resumes. So each write must be harmless then:
     change or delete a key      compares a revision of the key, which never returns
 
 Nothing stops the late creation of a barrier's or a counter's key after its deletion, so these writes are sent once.
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -28,8 +26,6 @@ from kvorum.core import api
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import KeyRefused
 from kvorum.errors import Ambiguous, Code, KvorumError, LeaseNotFound, Unavailable
-
-__all__: list[str] = []
 
 
 class Write:

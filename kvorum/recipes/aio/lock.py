@@ -1,7 +1,4 @@
-"""The lock of kvorum.recipes.lock, for the asyncio client.
-
-Private (docs/reference/python.md).
-"""
+"""The lock of kvorum.recipes.lock, for the asyncio client."""
 
 from __future__ import annotations
 
@@ -18,8 +15,6 @@ from kvorum.recipes.lock import BaseLock, Holder, checking
 from kvorum.recipes.owners import Owner, required
 from kvorum.recipes.queue import QueueEntry
 from kvorum.txn import Key
-
-__all__: list[str] = []
 
 _Find = Callable[[], QueueEntry | None]
 
