@@ -68,7 +68,7 @@ def test_listings_and_observers_are_generators_for_inspect(client):
     assert inspect.isgeneratorfunction(kvorum.undo.Plan.changes)
     assert inspect.isgeneratorfunction(client.read_stream)
     assert inspect.isasyncgenfunction(other.read_stream)
-    assert inspect.iscoroutinefunction(other.ask)
+    assert inspect.iscoroutinefunction(other.call)
     election = aio_recipes.Election(other, "e")
     assert all(map(inspect.isasyncgenfunction, (other.ls, election.observe, election.observe_response)))
     assert list(inspect.signature(other.ls).parameters) == ["prefix", "separator", "timeout"]
@@ -108,6 +108,26 @@ client.close()
 
 def test_a_client_made_before_the_monkey_patch_blocks_no_green_thread(cluster):
     subprocess.run([sys.executable, "-c", PATCHED_LATE, cluster.endpoint(0)], check=True, timeout=HANG_SECONDS)
+
+
+FORKED = """
+import os, sys, kvorum
+with kvorum.client(sys.argv[1], timeout=60) as client, client.lock("fork", 60) as lock:
+    if not os.fork():
+        for use in (lock.is_acquired, lock.check, lock.release):
+            try:
+                print(use(), flush=True)
+            except RuntimeError as error:
+                print("fork" in str(error), "refused", flush=True)
+        os._exit(0)
+    os.wait()
+    lock.check()
+"""
+
+
+def test_a_forked_child_cannot_use_or_release_its_parents_lock(cluster):
+    output = subprocess.check_output([sys.executable, "-c", FORKED, cluster.endpoint(0)], timeout=HANG_SECONDS)
+    assert output == b"True refused\n" * 3
 
 
 def test_watches_in_the_style_of_python_etcd3(client):
