@@ -10,7 +10,7 @@ _NO_DATA = f"vector({NO_DATA})"
 
 
 def _by_peer(query: str, label: str) -> str:
-    """Adds the `name` of the peer whose ID is in `label`. Members before 0.3.0 report no names, so the ID stays."""
+    """Adds the `name` of the peer whose ID is in `label`. For a peer that no member lists, the ID stays."""
     ids = copied(copied("etcd_network_known_peers", "Remote", "server_id"), "Remote", "name")
     peers = f"group by (server_id, name) (kvorum_cluster_member or on (server_id) {ids})"
     return f"{copied(query, label, 'server_id')} * on (server_id) group_left (name) {peers}"
@@ -140,7 +140,7 @@ GRAPHS = (
         "The quota applies to the size in use.",
         "bytes",
         {
-            "on disk": q.STORE_SIZE,
+            "on disk": "kvorum_store_size_bytes",
             "in use": "etcd_mvcc_db_total_size_in_use_in_bytes",
             "quota": "etcd_server_quota_backend_bytes",
         },

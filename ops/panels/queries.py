@@ -36,7 +36,7 @@ def copied(query: str, source: str, label: str) -> str:
 
 def names(remembered: str) -> str:
     """One series for each target, with a `name`: the one that it reports, its label `member`, the last one that it
-    reported within the time `remembered`, or its address. Members before 0.3.0 report none."""
+    reported within the time `remembered`, or its address."""
     labelled = copied('up{member!=""}', "member", "name")
     return f"""group by (instance, name) (topk by (instance) (1, {NAME}
         or on (instance) {labelled}
@@ -81,13 +81,11 @@ SLOW_DISK = f"{_FSYNC} > {t.WAL_FSYNC_SECONDS} or {_COMMIT} > {t.STORE_COMMIT_SE
 QUOTA_USED = """(etcd_mvcc_db_total_size_in_use_in_bytes
     - (kvorum_reclaim_available_bytes or 0 * etcd_server_quota_backend_bytes))
     / (etcd_server_quota_backend_bytes > 0)"""
-STORE_SIZE = "(kvorum_store_size_bytes or etcd_mvcc_db_total_size_in_bytes)"
-"""The size of the store's files. Members before 0.7.0 export only the second metric."""
 _DATA_FREE = 'kvorum_disk_free_bytes{directory="data"}'
 DISK_SHORT = f"""(kvorum_disk_free_bytes < {t.DISK_SPARE_BYTES}
     or {_DATA_FREE} and ignoring (directory) (
         kvorum_disk_headroom_bytes < {t.DISK_SPARE_BYTES} and etcd_mvcc_db_total_size_in_bytes > 0
-        or {_DATA_FREE} - ignoring (directory) {STORE_SIZE} < {t.DISK_SPARE_BYTES}))"""
+        or {_DATA_FREE} - ignoring (directory) kvorum_store_size_bytes < {t.DISK_SPARE_BYTES}))"""
 """The free bytes of each disk that is nearly full. While the apply process is down, its gauges are 0."""
 _CERTIFICATE_LEFT = "kvorum_certificate_ends_seconds - time()"
 CERTIFICATE_DUE = f"""({_CERTIFICATE_LEFT} < {t.CERTIFICATE_SECONDS} unless {_CERTIFICATE_LEFT}

@@ -53,7 +53,7 @@ groups:
       - record: instance:etcd_mvcc_db:quota_ratio
         expr: |
           <<QUOTA_USED>>
-      # The voters, from the list of the member that has applied the most. Members before 0.3.0 export no list.
+      # The voters, from the list of the member that has applied the most.
       - record: server_id:kvorum_voter
         expr: |
           group by (job, server_id) (

@@ -333,8 +333,8 @@ tests:
   - name: a disk is reported if a second copy of the store hardly fits, unless it holds only the WAL
     interval: 1m
     input_series:
-      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kvorum-etcd", instance="a"}', values: "2.3e9x20"}
-      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kvorum-etcd", instance="b"}', values: "1e9x20"}
+      - {series: 'kvorum_store_size_bytes{job="kvorum-etcd", instance="a"}', values: "2.3e9x20"}
+      - {series: 'kvorum_store_size_bytes{job="kvorum-etcd", instance="b"}', values: "1e9x20"}
       - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "2684354560x20"}
       - {series: 'kvorum_disk_size_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "10e9x20"}
       - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="a", directory="wal"}', values: "2684354560x20"}

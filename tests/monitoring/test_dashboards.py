@@ -95,6 +95,7 @@ def healthy() -> Samples:
             "etcd_mvcc_db_total_size_in_use_in_bytes": 1,
             "etcd_server_quota_backend_bytes": 10,
             "etcd_mvcc_db_total_size_in_bytes": 1,
+            "kvorum_store_size_bytes": 1,
             "kvorum_disk_headroom_bytes": 10**10,
         }.items():
             found[series(name, member)] = f"{value}x22"
@@ -191,7 +192,6 @@ def scraped_in_turn() -> Samples:
     }
 
 
-OLD_RELEASE = never("kvorum_member_start|kvorum_cluster_member")
 NEVER_UP = never(of("c")) | {series("up", "c"): "0x22"}
 LEARNER = never("role=", "idc") | {listed(one, "c", "learner"): "1x22" for one in "abc"}
 STATUS, TOLERANCE, CERTIFICATE = "Status", "Failure tolerance", "Certificate expires in"
@@ -316,10 +316,6 @@ OUTAGES: dict[str, tuple[Samples, dict[str, Any]]] = {
         DEGRADED | {CERTIFICATE: "orange 172800", "node-c": "orange Certificate ends"},
     ),
     "it has expired": (certificate(-2), DEGRADED | {CERTIFICATE: "red Expired", "node-c": "orange Certificate ends"}),
-    "0.2.0 has no names, and a member is down": (
-        down("c") | OLD_RELEASE,
-        ONE_LESS | members("abc", None) | {"a": "green Leader", "b": "green Follower", "c": DOWN},
-    ),
 }
 """The changed series, and what then differs from WELL. None is a member that is not shown."""
 

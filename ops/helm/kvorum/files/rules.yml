@@ -57,7 +57,7 @@ groups:
           (etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*kvorum.*"} -
             (kvorum_reclaim_available_bytes{job=~".*kvorum.*"} or 0 * etcd_server_quota_backend_bytes{job=~".*kvorum.*"}))
             / (etcd_server_quota_backend_bytes{job=~".*kvorum.*"} > 0)
-      # The voters, from the list of the member that has applied the most. Members before 0.3.0 export no list.
+      # The voters, from the list of the member that has applied the most.
       - record: server_id:kvorum_voter
         expr: |
           group by (job, server_id) (
@@ -314,8 +314,7 @@ groups:
             kvorum_disk_headroom_bytes{job=~".*kvorum.*"} < 536870912 and
             etcd_mvcc_db_total_size_in_bytes{job=~".*kvorum.*"} > 0 or
             kvorum_disk_free_bytes{job=~".*kvorum.*", directory="data"} - ignoring (directory)
-            (kvorum_store_size_bytes{job=~".*kvorum.*"} or etcd_mvcc_db_total_size_in_bytes{job=~".*kvorum.*"}) <
-            536870912))
+            kvorum_store_size_bytes{job=~".*kvorum.*"} < 536870912))
           or kvorum_disk_free_bytes{job=~".*kvorum.*"} < 20000000000
             and kvorum_disk_free_bytes{job=~".*kvorum.*"} / kvorum_disk_size_bytes{job=~".*kvorum.*"} < 0.1
         for: 10m
