@@ -46,8 +46,6 @@ def revision_at(seconds: float, flag: str, warn: Callable[[str], None], *, has_a
     except errors.Refused as error:
         if error.code != errors.Code.UNIMPLEMENTED:
             raise
-        if error.text.startswith(errors.Unimplemented.text):
-            raise UnknownTime(f"this member's release does not record the times of revisions: {advice}") from None
         raise UnknownTime(f"cannot look up the revision of a time ({error.text}): {advice}") from None
     # The cluster has read its clock between `sent` and now, so only a reading outside that span shows a skew.
     ahead = found.now_ms / 1000 - time.time()

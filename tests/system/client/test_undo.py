@@ -23,7 +23,6 @@ from kvorum.ctl.base import plans
 from kvorum.undo import Conflict
 from tests.kvorum._shared.backup.archived import Archived
 from tests.kvorum.undo.world import is_write
-from tests.releases import trees
 from tests.support import manual
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
@@ -499,19 +498,6 @@ def test_a_mass_deletion_is_undone_across_kills_and_a_lost_leader(tmp_path: Path
         assert node.ctl(line).code == 0
         assert list(client.diff("mass/", target)) == []
         assert {meta.version for _, meta in client.stream_prefix("mass/")} == {1}
-
-
-@pytest.mark.soak
-def test_a_member_of_the_earlier_release(tmp_path: Path) -> None:
-    cluster = trees.Versions(tmp_path / "cluster", nodes=1)
-    cluster.source = trees.built(trees.BEFORE_SESSIONS)
-    with cluster, kvorum.client(cluster.endpoints, timeout=30) as client:
-        node = Node(cluster, client)
-        client.put("old/leased", "v", client.lease_grant(600).ID)
-        target = node.fill_and_delete("old/", 300)
-        assert "release does not record the times" in node.ctl("undo --prefix old/ --to-time 1s").err
-        assert node.ctl(f"undo --prefix old/ --to-revision {target} --yes").code == 0
-        assert (node.count("old/"), list(client.diff("old/", target))) == (301, [])
 
 
 @pytest.mark.soak
