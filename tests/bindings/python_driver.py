@@ -221,7 +221,7 @@ class Commands:
     def _comparison(self, one: Json) -> Any:
         if "held" in one:
             holder = self._holders[one["held"]]
-            return holder.held if isinstance(holder, self.recipes.Lock) else holder.mandate
+            return holder.held if isinstance(holder, self.recipes.Hold) else holder.mandate
         operand = bytes.fromhex(one["operand"]) if one["target"] == "value" else int(one["operand"])
         return _RELATIONS[one["is"]](getattr(txn, one["target"])(*selection(one)), operand)
 
@@ -281,32 +281,31 @@ class Commands:
         return recipe(client, name, ttl, lease=lease, on_lost=self._on_lost(command))
 
     async def do_lock(self, client: Any, command: Json) -> Json:
-        if held := await self._lock(client, command, timeout(command)):
-            return held
-        raise TimeoutError
+        return await self._lock(client, command, timeout(command))
 
     async def do_try_lock(self, client: Any, command: Json) -> Json:
-        return await self._lock(client, command, 0)
+        try:
+            return await self._lock(client, command, 0)
+        except TimeoutError:
+            return {}
 
     async def _lock(self, client: Any, command: Json, seconds: float | None) -> Json:
-        lock = self._contender(self.recipes.Lock, client, command)
-        if not await self.call(lock.acquire, seconds):
-            return {}
-        self._holders[command["handle"]] = lock
-        self._enders[command["handle"]] = lambda: self.call(lock.release)
-        return {"token": str(lock.token), "key": lock.key.hex()}
+        hold = await self.call(self._contender(self.recipes.Lock, client, command).take, seconds)
+        self._holders[command["handle"]] = hold
+        self._enders[command["handle"]] = lambda: self.call(hold.release)
+        return {"token": str(hold.token), "key": hold.key.hex()}
 
     async def do_abandon(self, client: Any, command: Json) -> None:
         """An application that gets the lock in time uses it as usual."""
         lock = self._contender(self.recipes.Lock, client, command)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout(command)):
-                await self.call(lock.acquire)
-            await self.call(lock.release)
+                hold = await self.call(lock.take)
+            await self.call(hold.release)
 
     async def do_held(self, _: object, command: Json) -> Json:
         holder = self._holders[command["handle"]]
-        return {"held": holder.is_acquired() if isinstance(holder, self.recipes.Lock) else holder.leads}
+        return {"held": holder.is_acquired() if isinstance(holder, self.recipes.Hold) else holder.leads}
 
     async def do_campaign(self, client: Any, command: Json) -> Json:
         election = self._contender(self.recipes.Election, client, command)
