@@ -19,10 +19,8 @@ JAR = JAVA / "target" / "kvorum.jar"
 LIBRARIES = JAVA / "target" / "lib"
 
 OUTPUTS = {
-    "Worker": r"written: true\nreports/today = ready\n",
-    "Stock": r"1 of 2\nstock/apples\nstock/pears\n",
-    "Candidate": r"leader: ada, ready\n",
-    "Reader": r"\[reader\]\n",
+    "Worker": r"written: true\nready\n",
+    "Stock": r"stock/apples\nstock/pears\n",
     "PutAndGet": r"changed: true\nhello again\n",
     "LockAndFollow": r"holding the lock with token \d+\nsaw example/jobs/0\nsaw example/jobs/1\n",
 }
@@ -52,7 +50,7 @@ def write_programs(folder: Path) -> list[str]:
 
 
 def run_programs(classpath: list[Path], folder: Path, names: list[str]) -> None:
-    """Run each program once. They leave users behind, so they get a cluster of their own."""
+    """Run each program once. They expect no other keys, so they get a cluster of their own."""
     java = ["java", *QUICK_JVM, "-cp", os.pathsep.join(map(str, classpath))]
     with Cluster(folder, nodes=1, shared=True) as cluster:
         for name in names:

@@ -12,7 +12,7 @@ import kvorum
 from tests.bindings.programs import NODE, ROOT, require, run
 from tests.system.harness.cluster import Cluster
 
-PROGRAMS = re.findall(r"^```js\n(.*?)^```", (ROOT / "docs/develop/node.md").read_text(), re.S | re.M)
+EXAMPLES = re.findall(r"^```js\n(.*?)^```", (ROOT / "docs/develop/node.md").read_text(), re.S | re.M)
 
 TYPED = """
 import { Client, type KeyValue, op, prefix } from "kvorum";
@@ -65,8 +65,11 @@ def test_the_examples_run(project: Path, cluster: Cluster) -> None:
 @pytest.mark.soak
 @pytest.mark.routes("native")
 def test_the_programs_of_the_manual_print_what_their_comments_say(project: Path, cluster: Cluster) -> None:
-    assert PROGRAMS
-    for program in PROGRAMS:
+    first, *further = EXAMPLES
+    assert further
+    lines = first.splitlines(keepends=True)
+    start = "".join(lines[:-4])  # each further example replaces the three lines before the last
+    for program in (first, *(start + example + lines[-1] for example in further)):
         (project / "program.mjs").write_text(program)
         expected = re.findall(r"console\.log\(.*// (.*)", program)
         assert expected

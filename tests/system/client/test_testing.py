@@ -50,10 +50,9 @@ def test_a_node_has_small_files_restarts_with_its_data_and_leaves_nothing(scratc
         member.start()
 
 
-def test_the_examples_of_the_manual_and_the_fixture(tmp_path):
-    examples = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/develop/testing.md").read_text(), re.M | re.S)
-    assert len(examples) == 2
-    exec("\n".join(examples), {})
+def test_the_example_of_the_manual_and_the_fixture(tmp_path):
+    (example,) = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/develop/testing.md").read_text(), re.M | re.S)
+    exec(example, {})
     (tmp_path / "conftest.py").write_text('pytest_plugins = ["kvorum.testing.fixtures"]')
     (tmp_path / "test_it.py").write_text("def test_it(kvorum_node): assert kvorum_node.client().get('k')[0] is None")
     done = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True, check=False)
