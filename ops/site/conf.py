@@ -49,10 +49,11 @@ def _toctree(caption: str, pages: list[str]) -> str:
 
 
 def _add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
-    """Each section of the index becomes a group in the sidebar, and so does the Python reference."""
+    """Each section of the index that lists pages becomes a group in the sidebar, and so does the Python reference."""
     if page == root_doc:
         for group, text in re.findall(r"^## (.+)\n((?:(?!#).*\n)*)", source[0], re.M):
-            source[0] += _toctree(group, re.findall(r"\]\((.+?)\.md\)", text))
+            if pages := re.findall(r"\]\((.+?)\.md\)", text):
+                source[0] += _toctree(group, pages)
         source[0] += _toctree("Python reference", [f"reference/{name}" for name in REFERENCE])
     elif page == "docs/reference/python":  # these links would lead nowhere on a Git host
         links = "".join(f"- [](<{name}.rst>)\n" for name in REFERENCE)
