@@ -5,7 +5,7 @@ etcd parses the file as YAML 1.1 and then decodes it like JSON, so:
     keys        match in any case, the last duplicate wins, and unknown ones are ignored (here with a warning)
     null        and an empty string leave the default of one of etcd's settings
     booleans    are also yes, no, on, off, y and n
-    numbers     may be floats without a fraction: 8e9
+    numbers     may be floats without a fraction: 8e9, and 09, which cannot be octal
     durations   are numbers of nanoseconds
     groups      peer-transport-security has the cert-file that is --peer-cert-file
 
@@ -31,6 +31,7 @@ _LOADER = getattr(yaml, "CBaseLoader", yaml.BaseLoader)  # like etcd's parser, l
 _NULLS = ("", "~", "null", "Null", "NULL")
 _BOOLEANS = {**dict.fromkeys(("y", "yes", "on"), "true"), **dict.fromkeys(("n", "no", "off"), "false")}
 _FLOAT = re.compile(r"[-+]?(\d[\d_]*\.\d*|\.\d+|\d+(?=[eE]))([eE][-+]?\d{1,2})?", re.ASCII)
+_NOT_OCTAL = re.compile(r"[-+]?0[0-7_]*[89][\d_]*", re.ASCII)
 _INTEGER = re.compile(r"[-+]?\d[\d_]*", re.ASCII)
 
 _MAY_BE_EMPTY = ("auth-token", "initial-cluster-token")
@@ -147,6 +148,8 @@ def _text(path: str, key: str, node: yaml.Node) -> str | None:
     if is_duration or (name in BY_NAME and BY_NAME[name].default.isdecimal()):
         if _FLOAT.fullmatch(text) and (value := float(text.replace("_", ""))).is_integer():
             text = str(int(value))
+        if _NOT_OCTAL.fullmatch(text):
+            text = str(int(text.replace("_", "")))
         if _INTEGER.fullmatch(text):
             return text.replace("_", "") + ("ns" if is_duration else "")
     return text

@@ -438,6 +438,10 @@ feature-gates: CompactHashCheck=true
 """,
         means={"quota_backend_bytes": 8 * 10**9, "max_txn_ops": 256, "corrupt_check_seconds": 30, "keepalive_ms": 0},
     ),
+    "YAML's leading zeros": Row(
+        file="heartbeat-interval: 090\nelection-timeout: 0900\nmax-txn-ops: 010",
+        means={"heartbeat_ms": 90, "election_ms": 900, "max_txn_ops": 8},
+    ),
     "YAML's structure": Row(
         file="---\ncommon: &common {max-txn-ops: 5, name: a}\n<<: *common\nname: b\nname: c\nMax-Learners:\t3",
         means={"max_txn_ops": 5, "name": "c", "max_learners": 3},
