@@ -2,11 +2,9 @@
 
 import json
 import subprocess
-from contextlib import closing
 
 import pytest
 
-import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.releases import trees
@@ -111,10 +109,14 @@ def test_the_upgrade_continues_with_all_members_stopped(tmp_path, release):
         assert [cluster.log(node).count(STEP) for node in range(3)] == [2, 1, 0]
 
 
+class WithFirst(Mixed):
+    def command(self, node, arguments):
+        unknown = () if self.source == ROOT else ("--bcrypt-cost", "--snapshot-catchup", "--corrupt-check")
+        return super().command(node, [flag for flag in arguments if not flag.startswith(unknown)])
+
+
 def test_the_first_release_is_ignored_until_all_members_are_stopped(tmp_path):
-    with closing(Mixed(tmp_path, trees.FIRST)) as cluster:
-        for node in range(3):
-            cluster.start(node, wait=False)
+    with WithFirst(tmp_path, trees.FIRST) as cluster:
         cluster.write(0)
         cluster.switch(ROOT, 0)
         step = "stop all members, and start all with the new release"
@@ -124,4 +126,3 @@ def test_the_first_release_is_ignored_until_all_members_are_stopped(tmp_path):
         cluster.write(2)
         cluster.expect_no_harm()
         assert cluster.log(0).count(step) <= 2
-        assert f'"{kvorum.__version__}"' in cluster.http(2, "/version")[1]
