@@ -18,10 +18,9 @@ def read_at_most(stream: BinaryIO, size_max: int) -> bytes:
 
 
 def read_text(stream: BinaryIO, size_max: int, errors: str = "strict") -> str:
-    """Read the whole text of a file in UTF-8, or in the encoding that its byte order mark names.
+    """Read the whole text of a file in UTF-8, or in UTF-16 as Windows PowerShell writes it.
 
-    Windows PowerShell writes UTF-16 with such a mark. The mark is dropped, and line breaks stay as they are. `errors`
-    is as for `bytes.decode`.
+    A byte order mark is dropped, and line breaks stay as they are. `errors` is as for `bytes.decode`.
 
     Raises:
       ValueError: the file has more than `size_max` bytes, or is not such text. The message has no part of the file.
@@ -29,10 +28,7 @@ def read_text(stream: BinaryIO, size_max: int, errors: str = "strict") -> str:
     content = stream.read(size_max + 1)
     if len(content) > size_max:
         raise ValueError(f"larger than {size_max} bytes")
-    encoding = json.detect_encoding(content)
-    if encoding.endswith(("-le", "-be")):  # only a guess from zero bytes, which could alter a password
-        raise ValueError("expected text in UTF-8, but found a zero byte")
     try:
-        return content.decode(encoding, errors)
+        return content.decode(json.detect_encoding(content), errors)
     except UnicodeError:  # its message would show a byte
         raise ValueError("expected text in UTF-8") from None

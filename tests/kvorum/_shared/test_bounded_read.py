@@ -36,10 +36,8 @@ def test_other_bytes_are_refused_without_being_shown(content):
         read_text(BytesIO(content), 100)
 
 
-@pytest.mark.parametrize("content", [b"a\0", b"a\0bc", b"\0abc", "pass".encode("utf-16-le")])
-def test_an_encoding_is_never_guessed(content):
-    with pytest.raises(ValueError, match="found a zero byte"):
-        read_text(BytesIO(content), 100)
+def test_utf_16_needs_no_byte_order_mark():
+    assert read_text(BytesIO("pass".encode("utf-16-le")), 100) == "pass"
 
 
 def test_kvorumctl_never_shortens_a_password_file(tmp_path):
