@@ -1,3 +1,1 @@
-"""A running node: its processes, its settings and the `kvorum` command. Private (docs/reference/python.md)."""
-
-__all__: list[str] = []
+"""A running node: its processes, its settings and the `kvorum` command."""

@@ -697,7 +697,7 @@ def _table(base: type[KvorumError]) -> dict[tuple[int, str], type[KvorumError]]:
 _BY_WIRE = _table(KvorumError)
 _WITHOUT_OUR_METHODS = (Code.UNIMPLEMENTED, "unknown service kvorum.Node")
 _TOO_LARGE_FOR_GRPC = "grpc: received message larger than max"
-_NEEDS_KVORUM = "this call needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
+_NEEDS_KVORUM = "this call needs kvorum, but the server is etcd or a gRPC proxy"
 
 
 def also_ambiguous(kind: type, text: str, code: Code) -> KvorumError:

@@ -1,3 +1,1 @@
-"""A node's C code, its Python bindings, and the scripts that compile it. Private (docs/reference/python.md)."""
-
-__all__: list[str] = []
+"""A node's C code, its Python bindings, and the scripts that compile it."""

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from time import monotonic
 
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum._connections.waiting import Wakeup
 
 _WAIT_SECONDS_MAX = 86_400.0  # poll() takes at most 2**31 ms
@@ -72,7 +72,7 @@ class Bell:
 
     def wait(self, seconds: float) -> None:
         """Wait for ring() or the timeout. It may also return earlier."""
-        self._lock.acquire(timeout=_waiting.next_block(seconds))
+        self._lock.acquire(timeout=waiting.next_block(seconds))
 
 
 class Mailbox[T]:

@@ -19,7 +19,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._client.interfaces import RenewerClient
 from kvorum._client.keeper import BaseKeeper
 from kvorum._client.renewer import Renewer
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed, Ending
@@ -49,7 +49,7 @@ class Lease(LeaseHandle):
 
         Returns False if the lease is revoked, let_go() is called or the client is closed.
         """
-        await _waiting.wait_in_loop(self._ending)
+        await waiting.wait_in_loop(self._ending)
         return self.lost
 
     async def refresh(self) -> int:

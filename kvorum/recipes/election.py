@@ -23,7 +23,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._client.interfaces import Keeper, KeptLease, SyncClient
 from kvorum._client.iterators import GuardedGenerator, generator_function
 from kvorum._client.steps import Steps, WatchOnce, run, within
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum.core import api
 from kvorum.errors import Compacted
 from kvorum.recipes.queue import EntryLost, QueueEntry, abandoning, queue_prefix
@@ -192,7 +192,7 @@ class Election(BaseElection):
         """Wait until the leadership is lost. Returns False after a resignation, or after `timeout` seconds."""
         if (entry := self._entry) is None:
             return False
-        _waiting.wait(entry.ending, timeout)
+        waiting.wait(entry.ending, timeout)
         return entry.ending.lost
 
     def leader(self) -> Leader | None:

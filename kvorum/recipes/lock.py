@@ -21,7 +21,7 @@ from typing import Any, Self
 from kvorum import etcd_pb2 as pb
 from kvorum._client.interfaces import Keeper, KeptLease, SyncClient
 from kvorum._client.steps import Steps, run, within
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum.core import api
 from kvorum.recipes.owners import Owner, Owners, required, this_thread
 from kvorum.recipes.queue import EntryLost, QueueEntry, queue_prefix
@@ -83,7 +83,7 @@ class SyncHolder(Holder):
         """Wait until the lock is lost. Returns False if it is released, or after `timeout` seconds."""
         if (entry := self._entry()) is None:
             return False
-        _waiting.wait(entry.ending, timeout)
+        waiting.wait(entry.ending, timeout)
         return entry.ending.lost
 
     def check(self) -> None:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Self, TypeVar, overload
 from kvorum import etcd_pb2 as pb
 from kvorum._client.callbacks import report
 from kvorum._client.interfaces import SyncClient, SyncWatch
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import KeyRefused
 from kvorum.core.watch import WatchOptions
@@ -132,7 +132,7 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         self._announced = 0  # the revision for which the callbacks have run
         self._closed = False
         self._failure: BaseException | None = None
-        self._process = _waiting.process()
+        self._process = waiting.process()
 
     def _load(self, found: pb.RangeResponse) -> Changes:
         """Replace the contents with the keys that were read. Returns the changes, which are none for the first read."""
@@ -177,7 +177,7 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
     def _current(self) -> _State:
         """The present state. Unless the view is closed, raises if it has failed or belongs to the parent of a fork."""
         if not self._closed:
-            if self._process is not _waiting.process():
+            if self._process is not waiting.process():
                 raise RuntimeError("this view was made before the process forked, so it is not updated in the child")
             if self._failure is not None:
                 raise self._failure.with_traceback(None)
@@ -325,7 +325,7 @@ class View(BaseView):
     def close(self) -> None:
         """Stop following changes. The view keeps its last state."""
         self._closed = True
-        if self._process is _waiting.process():
+        if self._process is waiting.process():
             with self._changed:
                 self._changed.notify_all()
             self._cancel()

@@ -20,7 +20,7 @@ from kvorum._client.interfaces import RenewerClient, SyncClient
 from kvorum._client.keeper import BaseKeeper
 from kvorum._client.renewer import Renewer
 from kvorum._client.workers import Workers
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.hello import KeyRefused
@@ -49,7 +49,7 @@ class Lease(LeaseHandle):
 
         Returns False after `timeout` seconds, or if the lease is revoked, let_go() is called or the client is closed.
         """
-        _waiting.wait(self._ending, timeout)
+        waiting.wait(self._ending, timeout)
         return self.lost
 
     def refresh(self) -> int:

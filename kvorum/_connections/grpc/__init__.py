@@ -13,6 +13,4 @@ which then goes out after the next Hello, the first call on a connection.
 It uses h2 and Python's ssl, and not grpcio, for three reasons. grpcio cannot skip the verification of a certificate, as
 etcdctl's flags require. It reconnects unnoticed, behind a balancer to another member, whereas Hello must vouch for a
 whole connection. And it reports TLS failures only as text, so a wrong certificate looks like an outage.
-
-Private (docs/reference/python.md).
 """

@@ -27,7 +27,7 @@ from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Kind, Method, Record
 
 _NO_CALLS = "has sent GOAWAY before the first request: it is stopping, or allows fewer than 5 requests per connection"
-_NO_HASHES = "a password hash needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
+_NO_HASHES = "a password hash needs kvorum, but the server is etcd or a gRPC proxy"
 
 
 class _NotKvorum(KvorumError):
@@ -224,7 +224,7 @@ class Bridge:
             else:
                 return pb.HelloResponse.FromString(response)
         if self._url.options.needs_kvorum:
-            found = f"{self._url} is etcd, a gRPC proxy, or a kvorum before 0.5.0"
+            found = f"{self._url} is etcd or a gRPC proxy"
             if self._url.options.is_default:
                 raise _NotKvorum(f"{found}: to use it, name it with --endpoints")
             raise _NotKvorum(f"this command needs kvorum, but {found}")

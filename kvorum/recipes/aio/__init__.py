@@ -26,7 +26,7 @@ from kvorum._client.aio_steps import run
 from kvorum._client.interfaces import AsyncClient, KeptLease
 from kvorum._client.iterators import GuardedAsyncGenerator, async_generator_function
 from kvorum._client.steps import within
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum.core.ending import ClientClosed
 from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.aio.lock import Hold, Lock
@@ -95,7 +95,7 @@ class Election(BaseElection):
         """Wait until the leadership is lost. Returns False after a resignation."""
         if (entry := self._entry) is None:
             return False
-        await _waiting.wait_in_loop(entry.ending)
+        await waiting.wait_in_loop(entry.ending)
         return entry.ending.lost
 
     async def leader(self) -> Leader | None:

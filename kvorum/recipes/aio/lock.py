@@ -10,7 +10,7 @@ from typing import Any, Self
 
 from kvorum._client.aio_steps import run
 from kvorum._client.interfaces import AsyncClient, KeptLease
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum.recipes.lock import BaseLock, Holder, checking
 from kvorum.recipes.owners import Owner, required
 from kvorum.recipes.queue import QueueEntry
@@ -43,7 +43,7 @@ class AsyncHolder(Holder):
     async def _wait_lost(self, find: _Find) -> bool:
         if (entry := find()) is None:
             return False
-        await _waiting.wait_in_loop(entry.ending)
+        await waiting.wait_in_loop(entry.ending)
         return entry.ending.lost
 
     @_coroutine_function

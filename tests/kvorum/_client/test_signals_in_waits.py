@@ -10,11 +10,11 @@ import time
 import pytest
 
 from kvorum._client.wakeup import Mailbox
-from kvorum._connections import waiting as _waiting
+from kvorum._connections import waiting
 from kvorum.core.ending import Ending
 from tests.timing import HANG_SECONDS
 
-WAITS = {"ending": lambda seconds: _waiting.wait(Ending(), seconds), "mailbox": lambda seconds: Mailbox().get(seconds)}
+WAITS = {"ending": lambda seconds: waiting.wait(Ending(), seconds), "mailbox": lambda seconds: Mailbox().get(seconds)}
 
 
 class Handled(Exception):
@@ -23,7 +23,7 @@ class Handled(Exception):
 
 @pytest.fixture(autouse=True)
 def short_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_waiting, "SIGNAL_SECONDS", 0.01)
+    monkeypatch.setattr(waiting, "SIGNAL_SECONDS", 0.01)
 
 
 @pytest.mark.parametrize("wait", WAITS)
