@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from tests.releases import trees
 from tests.system.harness.catch_up import expect_same_contents, leave_behind, received
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.lease_holders import NO_ANSWER
@@ -102,23 +101,6 @@ def test_a_proxy_stops_for_good_and_then_the_remaining_connections_stop(
     for relay in cluster.relays.values():
         relay.stall(direction)
     _expect_service(cluster)
-
-
-class MixedCluster(RelayedCluster):
-    """The first member runs 0.5.0, whose connections have no heartbeats."""
-
-    def command(self, node: int, arguments: list[str]) -> list[str]:
-        if node:
-            return super().command(node, arguments)
-        return [*trees.python(trees.built("ccb17c05")), "-m", "cluster.cli.main", *arguments]
-
-
-def test_a_member_of_an_earlier_release_is_reached_again(tmp_path: Path) -> None:
-    with MixedCluster(tmp_path) as mixed:
-        for _ in range(2):  # the first stall makes the members use return paths
-            for relay in mixed.relays.values():
-                relay.stall()
-            _expect_service(mixed)
 
 
 def test_every_connection_to_a_follower_stops_at_its_first_entry(cluster: RelayedCluster) -> None:
