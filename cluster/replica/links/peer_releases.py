@@ -17,7 +17,7 @@ import re
 import threading
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
 
 from cluster import version
@@ -59,7 +59,9 @@ class PeerReleases:
         now = self._clock()
         if now >= self._ask_at.get(peer, now):
             self._ask_at[peer] = now + ASK_SECONDS
-            threading.Thread(target=self._check, args=(peer, address), name="peer release", daemon=True).start()
+            thread = threading.Thread(target=self._check, args=(peer, address), name="peer release", daemon=True)
+            with suppress(RuntimeError):  # the node has reached its limit on tasks, which must not end the raft process
+                thread.start()
 
     def _check(self, peer: int, address: str) -> None:
         from http.client import HTTPException  # imported lazily: few nodes get here

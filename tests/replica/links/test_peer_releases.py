@@ -88,3 +88,16 @@ def test_an_unusable_page_is_logged_once_and_requested_again(peer, lines, page):
     assert "must be at least 0.8.0" in line
     peer.ping(WANTS_CLOCKS, b'{"kvorum":"0.3.0"}')
     assert STEP in lines[1]
+
+
+def test_a_thread_that_cannot_start_only_postpones_the_request(peer, lines, monkeypatch):
+    def refuse(thread):
+        raise RuntimeError("can't start new thread")
+
+    with monkeypatch.context() as at_the_limit:
+        at_the_limit.setattr(threading.Thread, "start", refuse)
+        peer.ping(WANTS_CLOCKS, b'{"kvorum":"0.7.0"}')
+    peer.now += ASK_SECONDS
+    peer.ping(WANTS_CLOCKS, b'{"kvorum":"0.7.0"}')
+    (line,) = lines
+    assert STEP in line
