@@ -116,6 +116,8 @@ class RocksEngine:
     def _view(cls, path: Path, *, has_owner: bool) -> RocksEngine:
         """Make one attempt to open a view. `has_owner` says that another process may be writing the store. If it also
         has blob files, the view reads a PinnedCopy, so that the owner cannot delete them under it."""
+        if not exists(path / "CURRENT") and not data_files(path):
+            raise OSError(f"there is no store in {path}")  # rocksdict would create the directory, and a file in it
         options = store_options()
         options.create_if_missing(False)
         options.set_advise_random_on_open(False)  # a backup reads blob files in order, and needs the kernel's readahead

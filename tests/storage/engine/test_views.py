@@ -130,3 +130,10 @@ def test_a_file_that_is_gone_for_a_moment_is_waited_for_and_one_that_stays_away_
     with closing(RocksEngine.view(tmp_path / "store")) as view:
         assert number_of(view) == 1
     timer.join()
+
+
+def test_a_view_of_a_missing_store_creates_none(tmp_path: Path) -> None:
+    """Root opens views too, and the member could not write a directory of root's."""
+    with pytest.raises(OSError, match="store"):
+        RocksEngine.view(tmp_path / "store", tries=1)
+    assert not list(tmp_path.iterdir())
