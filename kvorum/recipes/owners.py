@@ -2,7 +2,8 @@
 
 An acquisition belongs to the thread or task that has called acquire(), until that *owner* releases it, even if the lock
 is lost meanwhile. No other thread or task can read or release it, with two exceptions, in which the acquisition is
-known: `on_lost` is lent the lost one, and the end of a `with` block releases the block's, wherever it runs.
+known: `on_lost` is lent the lost one, and the end of a `with` block releases the block's, also in a thread or task that
+has never called acquire().
 
 Nothing here takes a mutex, so signal handlers may use it.
 """
