@@ -55,6 +55,13 @@ def test_a_member_with_an_empty_setting_or_file_is_not_stopped(tmp_path, setting
     assert re.search("kvorum.toml.* is empty.*(remove it|add a comment)", done.stderr)
 
 
+@pytest.mark.parametrize("edit", ["", EDIT])
+def test_a_member_that_keeps_a_format_before_0_6_is_not_stopped_and_can_stay_on_its_release(tmp_path, edit):
+    done = upgrade(tmp_path, 'compatible-with = "0.5"', edit=edit)
+    assert (done.returncode, (tmp_path / "restarted").exists()) == (1, False)
+    assert re.search("stay with 0.8.0\n.*next start.*/opt/kvorum/previous/install", done.stderr)
+
+
 @pytest.mark.parametrize(("settings", "file"), [('log-level = "loud"', "kvorum.toml"), ("", "own.toml")])
 def test_an_edited_unit_may_correct_or_replace_the_file(tmp_path, settings, file):
     done = upgrade(tmp_path, settings, edit=EDIT, file=file)
