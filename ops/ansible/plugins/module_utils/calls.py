@@ -111,13 +111,21 @@ def change(client: Any, step: Json) -> None:
         set_user(client, step)
 
 
+def may_pass(error: Exception) -> bool:
+    """Whether a repetition can succeed. A refused CURVE key has the code of an outage: it may be just being allowed."""
+    from kvorum import errors
+
+    if isinstance(error, (errors.Unavailable, errors.Ambiguous, errors.LearnerNotReady, errors.NotEnoughStarted)):
+        return True
+    return isinstance(error, errors.KvorumError) and error.code == errors.Code.UNAVAILABLE
+
+
 def main() -> Json:
     import kvorum
     from kvorum import errors
 
     given = json.load(sys.stdin)
     step, deadline = given["step"], time.monotonic() + given["wait_seconds"]
-    passing = (errors.Unavailable, errors.Ambiguous, errors.LearnerNotReady, errors.NotEnoughStarted)
     while True:
         try:
             with kvorum.Client(**given["access"], discover=False, timeout=TIMEOUT_SECONDS) as client:
@@ -128,7 +136,7 @@ def main() -> Json:
         except (errors.AuthFailed, errors.UserEmpty, errors.PermissionDenied) as error:
             return {"error": str(error), "denied": True}
         except (errors.KvorumError, OSError, ValueError) as error:
-            if step["kind"] == "View" or not isinstance(error, passing) or time.monotonic() > deadline:
+            if step["kind"] == "View" or not may_pass(error) or time.monotonic() > deadline:
                 return {"error": str(error)}
         time.sleep(0.5)
 
