@@ -15,7 +15,7 @@ from ops.release import binaries, places, tarball
 
 pytestmark = pytest.mark.integration
 
-PACKAGE = {"name": "1.2.3-abc", "version": "1.2.3", "architecture": "amd64", "glibc": "2.28"}
+PACKAGE = {"name": "1.2.3-abc", "version": "1.2.3", "architecture": "amd64", "glibc": "2.28", "formats": {}}
 
 
 @pytest.fixture(scope="module")

@@ -43,6 +43,7 @@ PARTS = (
         ("bindings/", "kvorum/", "system/client/", "system/console/"),
         (ETCD,),
         idle=("bindings/test_stalls", "system/client/test_slow_links", "system/client/test_stalled_connections"),
+        reads_records=True,
     ),
     Part(
         "releases",
