@@ -66,3 +66,9 @@ def test_a_member_that_keeps_a_format_before_0_6_is_not_stopped_and_can_stay_on_
 def test_an_edited_unit_may_correct_or_replace_the_file(tmp_path, settings, file):
     done = upgrade(tmp_path, settings, edit=EDIT, file=file)
     assert (done.returncode, (tmp_path / "restarted").exists()) == (0, True)
+
+
+def test_under_dpkg_the_way_back_is_the_earlier_package(tmp_path, monkeypatch):
+    monkeypatch.setenv("DPKG_MAINTSCRIPT_PACKAGE", "kvorum")
+    done = upgrade(tmp_path, 'compatible-with = "0.5"')
+    assert "go back with `dpkg -i` and the earlier package" in done.stderr
