@@ -48,6 +48,8 @@ def test_other_paths_get_pathlibs_results(tmp_path: Path, name: str) -> None:
 
 def test_code_that_handles_data_does_not_ask_pathlib() -> None:
     """An `entry` of os.scandir() raises the error."""
-    sources = [path for folder in ("cluster", "storage", "kvorum/backup") for path in (ROOT / folder).rglob("*.py")]
+    folders = [ROOT / name for name in ("cluster", "storage", "kvorum/_shared/backup", "kvorum/ctl/backup")]
+    assert all(folder.is_dir() for folder in folders)
+    sources = [path for folder in folders for path in folder.rglob("*.py")]
     asking = [path for path in sources if re.search(r"\.(?<!entry\.)(exists|is_dir|is_file)\(\)", path.read_text())]
     assert asking == [], "use the functions of kvorum/_shared/filesystem.py"

@@ -2,8 +2,7 @@
 
 One table has the requests for both protocols. A refusal with a definite code has no effect (K10), so the test checks
 the revision after each. test_refused_watches.py has watches and leases, test_bad_input.py the errors of one protocol
-only. Requests about members and auth will be added with these features. realclients/test_answers.py shows that etcd
-gives the same errors.
+only. realclients/test_answers.py shows that etcd gives the same errors.
 """
 
 from __future__ import annotations

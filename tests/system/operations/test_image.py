@@ -162,7 +162,8 @@ def test_kubeadms_static_pod(podman, tmp_path):
     options = [f"--volume={data}:/var/lib/etcd", f"--volume={pki}:/etc/kubernetes/pki/etcd"]
     options += [f"--volume={tmp_path}:/backup"]
     podman("run", "--detach", "--name=pod", f"--network=ns:{podman.namespace(0)}", *options, IMAGE, "etcd", *flags)
-    replacement = manual.section("Replace etcd's image").partition("Replace it by `")[2].partition("`")[0]
+    section = " ".join(manual.section("Replace etcd's image").split())
+    replacement = section.partition("Replace it by `")[2].partition("`")[0]
     podman.wait_for("pod", *json.loads(replacement)[1:])
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     assert [direct.open(f"http://{address}:2381/{path}").status for path in ("livez", "readyz", "health")] == [200] * 3
