@@ -13,6 +13,7 @@ from random import Random
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import host_port
 from kvorum.core.client_urls import ClientUrl, url_of
 from kvorum.core.dial import Dial
 from kvorum.core.discovery import Members
@@ -184,4 +185,5 @@ def _own_watch_port(hello: pb.HelloResponse, via: str) -> list[str]:
 
 
 def _is_forwarded(via: str, native: str) -> bool:
-    return via.startswith("tcp://") and native.startswith("tcp://") and via.split(":")[-1] != native.split(":")[-1]
+    are_tcp = via.startswith("tcp://") and native.startswith("tcp://")
+    return are_tcp and host_port.split(via).port != host_port.split(native).port

@@ -17,7 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import closing
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPException
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -27,6 +27,7 @@ from cluster.config.sources import gather
 from cluster.datadir import files
 from cluster.supervisor.monitoring.node_caller import NodeCaller
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import http_get
 from kvorum._shared.threads import parallel_map
 from kvorum.wire import PROTOCOL, Method
 from storage import row_keys
@@ -128,13 +129,10 @@ class _Inquirer:
         if parts.scheme not in ("http", "https"):
             return ""
         try:
-            if parts.scheme == "https":
-                connection: HTTPConnection = HTTPSConnection(parts.netloc, timeout=CALL_SECONDS, context=self._tls())
-            else:
-                connection = HTTPConnection(parts.netloc, timeout=CALL_SECONDS)
-            with closing(connection):
-                connection.request("GET", "/version")
-                return str(json.load(connection.getresponse())["kvorum"])
+            tls = self._tls() if parts.scheme == "https" else None
+            port = parts.port or (443 if tls else 80)
+            _, body = http_get.get((parts.hostname or "", port), "/version", CALL_SECONDS, tls)
+            return str(json.loads(body)["kvorum"])
         except OSError, HTTPException, ValueError, KeyError, TypeError:
             return ""
 

@@ -17,7 +17,7 @@ import re
 import threading
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from typing import Final
 
 from cluster import version
@@ -83,22 +83,20 @@ class PeerReleases:
         """The response to GET /version. The peer's certificate is not verified, because the request reveals nothing,
         and the response can only cause a log line."""
         import ssl
-        from http.client import HTTPConnection
 
-        host, port = listeners.host_and_port(address)
-        source = (self._network.source, 0) if self._network.source else None
-        with closing(HTTPConnection(host, port, TIMEOUT_SECONDS, source)) as connection:
-            connection.connect()
-            if listeners.encrypted(address):
-                context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-                context.check_hostname = False
-                context.verify_mode = ssl.CERT_NONE
-                if self._tls.client_certificate:
-                    context.load_cert_chain(self._tls.client_certificate, self._tls.client_key)
-                connection.sock = context.wrap_socket(connection.sock, server_hostname=host)
-            connection.request("GET", "/version")
-            with connection.getresponse() as response:
-                return response.read(PAGE_BYTES_MAX)
+        from kvorum._shared import http_get
+
+        context = None
+        if listeners.encrypted(address):
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+            if self._tls.client_certificate:
+                context.load_cert_chain(self._tls.client_certificate, self._tls.client_key)
+        peer = listeners.host_and_port(address)
+        source = self._network.source
+        _, body = http_get.get(peer, "/version", TIMEOUT_SECONDS, context, source=source, size_max=PAGE_BYTES_MAX)
+        return body
 
     def _report(self, peer: int, address: str, release: str) -> None:
         self._too_old.add(peer)
