@@ -12,6 +12,7 @@ import click
 from click.core import ParameterSource
 from click.types import StringParamType, UnprocessedParamType
 
+from kvorum.ctl.base.errors import Exit, Failure
 from kvorum.ctl.base.parameter_types import Bytes, Endpoints
 
 MAY_BE_EMPTY = {
@@ -28,6 +29,9 @@ MAY_BE_EMPTY = {
 }
 """The names of each command's parameters that accept an empty word."""
 
+_TLS_FLAGS = ("--cacert", "--cert", "--key")
+"""etcdctl refuses these too if they are empty, with its own text and exit code."""
+
 _TEXTS = (StringParamType, UnprocessedParamType, click.Path, Bytes, Endpoints)
 """The types that would accept an empty word. Numbers, times and choices refuse it by themselves."""
 
@@ -41,6 +45,8 @@ class NotEmpty(click.ParamType[Any]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if value == "" and param and ctx and _is_mistake(param, ctx):
+            if param.opts[0] in _TLS_FLAGS:
+                raise Failure(Exit.BAD_ARGS, f"empty string is passed to {param.opts[0]} option")
             way_on = "Give a value" if isinstance(param, click.Argument) else "Give a value, or omit the option"
             self.fail(f"it is empty, as an unset variable leaves it. {way_on}.", param, ctx)
         return self._inner(value, param, ctx)
