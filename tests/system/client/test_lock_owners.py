@@ -1,4 +1,4 @@
-"""Who may use the acquisitions of a shared Lock (kvorum/recipes/owners.py), in ordinary programs and at random."""
+"""The ownership of a shared Lock's acquisitions (kvorum/recipes/owners.py), in ordinary programs and at random."""
 
 import asyncio
 import contextlib
