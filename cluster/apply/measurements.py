@@ -36,7 +36,8 @@ _FAILURES = (
     *(Code.INTERNAL, Code.UNAVAILABLE, Code.DATA_LOSS),
 )
 """The status codes that count a call as failed by the server, as in the alert KvorumCallsFail."""
-_PEER_LAG = "kvorum_raft_peer_lag_seconds"
+_PER_PEER = ("kvorum_raft_peer_lag_seconds", "etcd_network_active_peers", "kvorum_raft_peer_url_answers")
+"""The metrics that are reported for each peer. Their only label here is the one with the peer's ID."""
 
 
 class Measurements:
@@ -88,7 +89,7 @@ class Measurements:
         for process, metrics in metric_sets(self._config.gateways).items():
             path = os.path.join(metrics_directory(self._config.run_dir), process)
             own_labels = ((), (("process", process),))
-            wanted = [spec for spec in metrics.series if spec.labels in own_labels or spec.name == _PEER_LAG]
+            wanted = [spec for spec in metrics.series if spec.labels in own_labels or spec.name in _PER_PEER]
             sets.append((path, metrics, wanted))
         return sets
 

@@ -27,6 +27,7 @@ def test_they_come_from_the_processes_the_disk_and_the_certificates(tmp_path: Pa
     apply.puts.add(5)
     raft.peer_sent_bytes[7].add(1)
     raft.peer_lag_seconds[0x1A].set(22)
+    raft.peer_active[0x1A].set(1)
     raft.wal_fsync_seconds.observe(0.002)
     raft.wal_fsync_seconds.observe(0.004)
     gateway.calls.add(3)
@@ -43,6 +44,8 @@ def test_they_come_from_the_processes_the_disk_and_the_certificates(tmp_path: Pa
     assert found["kvorum_leases"] == 2
     lags = {name: value for name, value in found.items() if "peer_lag" in name and value}
     assert lags == {'kvorum_raft_peer_lag_seconds{server_id="1a"}': 22}
+    assert found['etcd_network_active_peers{Remote="1a"}'] == 1
+    assert found['etcd_network_active_peers{Remote="7"}'] == 0
     assert found["process_resident_memory_bytes"] > 1 << 20
     assert found['kvorum_disk_free_bytes{directory="data"}'] > 0
     assert abs(found["kvorum_time_seconds"] - time.time()) < 60

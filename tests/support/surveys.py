@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
+
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.overview.survey import Seen
 
@@ -22,3 +24,14 @@ def seen(
         one.status = pb.StatusResponse(isLearner=learner, metrics=shown, **told)  # type: ignore[arg-type]
         one.clock_seconds = 0.0, 0.001
     return one
+
+
+def links(
+    peers: Iterable[int], unreachable: Collection[int] = (), silent_urls: Collection[int] = ()
+) -> dict[str, float]:
+    """The metrics with which a member reports its links to `peers`."""
+    metrics = {}
+    for id in peers:
+        metrics[f'etcd_network_active_peers{{Remote="{id:x}"}}'] = float(id not in unreachable)
+        metrics[f'kvorum_raft_peer_url_answers{{server_id="{id:x}"}}'] = float(id not in {*unreachable, *silent_urls})
+    return metrics

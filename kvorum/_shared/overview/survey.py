@@ -15,6 +15,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Mapping
 from functools import cached_property
+from itertools import combinations
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -64,6 +65,41 @@ class Seen:
     def waits(self) -> bool:
         """Whether the member is still starting: it waits to be admitted to the cluster, or for the cluster's data."""
         return bool(self.metrics.get("kvorum_member_waiting"))
+
+    @property
+    def release(self) -> str:
+        """The release of kvorum that the member runs. "" if it has not reported one."""
+        return next(iter(self._by_label("kvorum_version")), "")
+
+    @cached_property
+    def unreachable(self) -> frozenset[int] | None:
+        """The IDs of the members from which this one gets no messages, whichever of the two has dialled.
+
+        None if it reports no links: it has not responded, has no peers, or runs etcd or a release up to 0.8.0.
+        """
+        return self._peers_without("etcd_network_active_peers")
+
+    @cached_property
+    def silent_urls(self) -> frozenset[int] | None:
+        """The IDs of the members that do not answer this one at their recorded peer URLs. None as for `unreachable`.
+
+        The link to such a member still works if that member has dialled this one.
+        """
+        return self._peers_without("kvorum_raft_peer_url_answers")
+
+    def _peers_without(self, metric: str) -> frozenset[int] | None:
+        """The IDs of the peers for which the gauge `metric` is 0. None if it is reported for no peer."""
+        values = self._by_label(metric)
+        return frozenset(int(id, 16) for id, value in values.items() if not value) if values else None
+
+    def _by_label(self, metric: str) -> dict[str, float]:
+        """The values of a metric that has one label, by the value of that label."""
+        return {name.split('"')[1]: value for name, value in self.metrics.items() if name.startswith(metric + "{")}
+
+
+def is_cut(one: Seen, other: Seen) -> bool:
+    """Whether either member reports that it gets no messages from the other. Raft needs them in both directions."""
+    return other.id in (one.unreachable or ()) or one.id in (other.unreachable or ())
 
 
 class Survey:
@@ -119,6 +155,12 @@ class Survey:
         reported = [(status.raftTerm, status.leader) for _, status in self.answering if status.leader]
         _, id = max(reported, default=(0, 0))
         return next((one for one in self.members if one.id == id), None)
+
+    @property
+    def broken_links(self) -> list[tuple[Seen, Seen]]:
+        """Each pair of members that have both responded, but cannot reach each other."""
+        responding = [one for one, _ in self.answering]
+        return [pair for pair in combinations(responding, 2) if is_cut(*pair)]
 
     @property
     def revision(self) -> int:

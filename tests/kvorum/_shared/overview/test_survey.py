@@ -6,8 +6,9 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.overview.survey import Surveyor
+from kvorum._shared.overview.survey import Survey, Surveyor
 from kvorum.wire import Method
+from tests.support.surveys import links, seen
 
 ENDPOINTS = [pb.Endpoint(member_id=1, native="tcp://10.0.0.1:2381"), pb.Endpoint(member_id=2, native="tcp://b:2381")]
 MEMBERS = pb.MemberListResponse(members=[pb.Member(ID=id, name=f"n{id}") for id in (1, 2)])
@@ -56,3 +57,15 @@ def test_later_surveys_do_not_switch_to_another_cluster_at_a_known_address() -> 
     network.cluster_id = 0xC2
     with pytest.raises(errors.Unreachable):
         surveyor.survey()
+
+
+def test_a_link_is_broken_if_either_end_says_so() -> None:
+    first = seen(1, metrics=links([2, 3, 26], unreachable=[3, 26], silent_urls=[2]))
+    second = seen(2, metrics=links([1, 3, 26]))
+    previous_release = seen(3, metrics={'kvorum_version{version="0.8.0"}': 1})
+    down = seen(26, error="down")
+    assert (first.unreachable, first.silent_urls) == ({3, 26}, {2, 3, 26})
+    assert (second.unreachable, second.silent_urls) == (set(), set())
+    assert (previous_release.unreachable, previous_release.silent_urls) == (None, None)
+    assert (previous_release.release, down.release) == ("0.8.0", "")
+    assert Survey(1, [first, second, previous_release, down]).broken_links == [(first, previous_release)]
