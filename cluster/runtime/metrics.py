@@ -106,6 +106,12 @@ class RaftMetrics(MemberMetricSet):
             "1 if a message from the peer arrived within 30 heartbeats and no connection with entries is stuck.",
             between,
         )
+        self.peer_url_answers = self.per_member(
+            self.gauge,
+            "kvorum_raft_peer_url_answers",
+            "1 if the peer answers this member at its peer URL. With 0, the link may still work the other way.",
+            between,
+        )
         self.peer_disconnected = self.per_member(
             self.counter, "etcd_network_disconnected_peers_total", "Times that a peer became inactive.", between
         )

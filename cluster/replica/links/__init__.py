@@ -6,6 +6,7 @@ its interface, `Link` in interface.py.
        │      ├─▶ peer_connections.py      those that this member dials, confirmed by peer_probe.py
        │      ├─▶ return_path.py           the one that the peer has dialled
        │      ├─▶ forwarded_proposals.py   what the connection in use has taken, so that it gets no copies
+       │      ├─▶ peer_scout.py            whether a new peer URL answers, while the old one is still in use
        │      └─▶ peer_route.py            the peer URL to dial. peer_failures.py logs why that fails
        ├─▶ snapshot_relay.py   requests for snapshots, passed on to apply
        ├─▶ cluster_clock.py    the members' clocks, read by pings

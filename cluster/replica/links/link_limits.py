@@ -14,7 +14,7 @@ LINKS_MAX: Final = MEMBERS_MAX + 8
 """The limit on members that the raft process connects to. They include all members of the newest membership."""
 EXPRESS_PEERS_MAX: Final = LINKS_MAX // 2
 """The largest number of peers at which each gets a second, express connection for heartbeats (peer_connections.py).
-With more peers, none gets one, because the Poller would run out of slots."""
+A scout (peer_scout.py) takes its place. With more peers, none gets either: the Poller would run out of slots."""
 REMOVED_LINKS_MAX: Final = 8
 """The limit on connections to removed members, which are opened to notify them of their removal."""
 FETCHERS_MAX: Final = 4

@@ -27,6 +27,10 @@ another connection takes messages, this member sends a RECONNECTED notice on it,
 causes no notice, because copies would only fill it further. Notices can come several times, and timers repeat requests
 too. That is cheap except for proposals, and the carrier takes each of those only once (forwarded_proposals.py).
 
+When the member's peer URLs change, a confirmed dialled connection stays until the member has answered at a new one
+(peer_scout.py). Otherwise, updating all URLs before the restarts would end the quorum that could take them back. Once
+that connection has ended, the old URL is never dialled again: another machine may have it by then, or it may lack TLS.
+
 A connection is used in both directions only if the member's URL and all of this member's peer ports agree in their use
 of TLS. Otherwise it could carry entries in plain text to an https member, or admit messages without a certificate.
 """
@@ -49,6 +53,7 @@ from cluster.replica.links.peer_codec import Encoded, Ping, encode_control, enco
 from cluster.replica.links.peer_connections import PeerConnections, is_suspect
 from cluster.replica.links.peer_failures import PeerFailures
 from cluster.replica.links.peer_route import PeerRoute
+from cluster.replica.links.peer_scout import Scout
 from cluster.replica.links.return_path import ReturnPath, reply_briefly
 
 _IDS: Final = slice(2, HEAD.size)
@@ -69,6 +74,8 @@ class MemberLink:
         self._id = id
         self._network = node.peer_network
         self.route = PeerRoute(urls, self._network.redial_seconds)
+        """The URLs that the dialled connection uses. They are the member's previous ones while there is a scout."""
+        self._scout: Scout | None = None
         self._failures = PeerFailures(id)
         self._return = ReturnPath(own, listener)
         self._incoming_ids = HEAD.pack(VERSION, 0, node.history_id, id, node.member_id)[_IDS]
@@ -112,6 +119,58 @@ class MemberLink:
         dealer = sockets.peer_dealer(self.route.address, self._node.peer_tls, self._network, notify=True)
         dealer = dealer._replace(discard_input=not self._is_two_way())
         return PeerConnections(self._sockets, dealer, self.head(protocol.PING), self._network)
+
+    def _redial(self) -> None:
+        """Replace the dialled connection by one to the route's present address."""
+        self.connections.close()
+        has_lost_messages = self.connections.has_lost_messages
+        self.connections = self._dial()
+        self.connections.has_lost_messages = has_lost_messages
+        if not self._uses_return:
+            self._on_carrier_lost()
+        if not self._is_two_way():
+            self._return = ReturnPath(self._sockets, self._listener)
+
+    def set_urls(self, urls: str, *, has_second_socket: bool) -> None:
+        """Follow the member's present peer URLs. The express connection and the scout share the link's second socket,
+        so without `has_second_socket` new URLs take effect at once."""
+        present = self.route if self._scout is None else self._scout.route
+        if urls != present.urls:
+            self._drop_scout()
+            route = PeerRoute(urls, self._network.redial_seconds)
+            if route.choose(self.route.address):
+                self.route = route
+            else:
+                self.connections.close_express()
+                self._scout = Scout(self._node, self._sockets, route, self._id, self.head(protocol.PING))
+        if not has_second_socket:
+            self.connections.close_express()
+        self._finish_move(at_once=not has_second_socket)
+
+    def _finish_move(self, *, at_once: bool = False) -> None:
+        """Dial the member's new URL if it has answered there, or the connection to its old one has failed."""
+        scout = self._scout
+        if scout is not None and (at_once or scout.probe.confirmed or not self.connections.probe.confirmed):
+            self._drop_scout()
+            self.route = scout.route
+            self._was_suspect = False
+            self._stuck_at = None
+            self._avoid_until = 0.0
+            self._redial()
+
+    def _drop_scout(self) -> None:
+        if self._scout is not None:
+            self._scout.close()
+        self._scout = None
+
+    def close(self) -> None:
+        self._drop_scout()
+        self.connections.close()
+
+    @property
+    def url_answers(self) -> bool:
+        """Whether this member has a confirmed connection to one of the member's present peer URLs."""
+        return self._scout is None and self.connections.probe.confirmed
 
     def _wants_return(self) -> bool:
         return self._avoids_dialled or not self.connections.probe.confirmed
@@ -158,6 +217,7 @@ class MemberLink:
         Returns whether the caller must repeat its pending requests to the member, because either side
         has replaced a connection.
         """
+        self._finish_move()
         connections = self.connections
         if not connections.probe.confirmed and connections.probe.tick(connections.main, now):
             self._dialled_sent = True
@@ -182,6 +242,12 @@ class MemberLink:
             self._uses_return = True
             self._returned_data_ns = time.monotonic_ns()
             self._on_carrier_lost()
+
+    def on_probe_pong(self, number: int) -> None:
+        """Handle the response to a probe, which confirms the connection on which that was sent."""
+        self.connections.on_pong(number)
+        if self._scout is not None:
+            self._scout.probe.on_pong(number)
 
     def on_timed_pong(self, sent_ns: int) -> None:
         """Handle the response to a PING that this member sent at the monotonic time `sent_ns`.
@@ -243,6 +309,7 @@ class MemberLink:
         if has_lost_carrier:
             self._on_carrier_lost()
         self._has_used_return = False
+        self._finish_move()
         if not self.is_at_port():
             return PeerLost(self._id, refusals)
         # The member is still connected, so a closed port at its URL shows that it has moved, not that it has crashed.
@@ -310,13 +377,15 @@ class MemberLink:
         self.connections.send(self.head(kind) + number, b"")
 
     def announce(self, members: Encoded) -> None:
-        """Send the encoded membership on the dialled connection, if that is unconfirmed.
+        """Send the encoded membership to the member's URL, if that has not answered.
 
         A node without data may have taken over the member's URL. It must get the membership while this cluster still
         runs, or it can never tell whether the cluster that called it was its own (cluster/replica/identity/lookout.py).
         """
-        if not self.connections.probe.confirmed:
-            kind, number, body = members
+        kind, number, body = members
+        if self._scout is not None:
+            self._scout.send(self.head(kind) + number, body)
+        elif not self.connections.probe.confirmed:
             self.connections.send(self.head(kind) + number, body)
 
     def on_introduction(self, identity: bytes, log_id: int) -> None:
@@ -347,6 +416,9 @@ class MemberLink:
             self._heard_at = now
         self._avoids_dialled = now < self._avoid_until
         self._doubt_if_moved(now)
+        self._finish_move()
+        if self._scout is not None:
+            self._scout.tick(now)
         probe = self.connections.probe
         if reason := self._sockets.poller.refusal(self.connections.main):
             self._failures.failed(for_clients(self.route.address), reason)
@@ -361,15 +433,8 @@ class MemberLink:
         failed = self._dialled_failed or probed is False
         self._dialled_sent = False
         self._dialled_failed = False
-        if self.route.switch(now, sent=sent, failed=failed) or self._give_up_address(now):
-            self.connections.close()
-            has_lost_messages = self.connections.has_lost_messages
-            self.connections = self._dial()
-            self.connections.has_lost_messages = has_lost_messages
-            if not self._uses_return:
-                self._on_carrier_lost()
-            if not self._is_two_way():
-                self._return = ReturnPath(self._sockets, self._listener)
+        if self._scout is None and (self.route.switch(now, sent=sent, failed=failed) or self._give_up_address(now)):
+            self._redial()
         self._check_silence(now)
 
     def _check_silence(self, now: float) -> None:
@@ -383,7 +448,8 @@ class MemberLink:
             self.is_stuck = True
         elif uses_return or self.connections.probe.confirmed:
             self.is_stuck = False
-        self.connections.tick(now, is_stuck=is_return_suspect if uses_return else self._was_suspect)
+        if self._scout is None:
+            self.connections.tick(now, is_stuck=is_return_suspect if uses_return else self._was_suspect)
 
     def _give_up_address(self, now: float) -> bool:
         """Move on to the next URL, which may be the same, if the open connection has been unconfirmed for too long.

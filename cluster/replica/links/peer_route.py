@@ -45,6 +45,13 @@ class PeerRoute:
             return True
         return False
 
+    def choose(self, address: str) -> bool:
+        """Move to `address` if it is one of the member's. Returns whether it is."""
+        if address not in self._addresses:
+            return False
+        self._index = self._addresses.index(address)
+        return True
+
     def advance(self) -> None:
         self._index = (self._index + 1) % len(self._addresses)
 

@@ -142,17 +142,13 @@ class RaftLink:
         """Link to these members, whose peer URLs are separated by commas. A removed member is notified of its removal
         whenever it sends a message."""
         self._has_express = len(urls) <= EXPRESS_PEERS_MAX
-        known = set(self._peers)
-        for id, other in list(self._peers.items()):
-            if urls.get(id) != other.route.urls:
-                self._peers.pop(id).connections.close()
-            elif not self._has_express:
-                other.connections.close_express()
+        for id in self._peers.keys() - urls.keys():
+            self._peers.pop(id).close()
+        for id, other in self._peers.items():  # before new members take sockets, because this may free some
+            other.set_urls(urls[id], has_second_socket=self._has_express)
         for id, text in urls.items():
             if id not in self._peers:
                 self._peers[id] = MemberLink(self._node, self._sockets, self._listener, id, text)
-                # If the member's URLs have changed, its previous link was just closed, perhaps with queued messages.
-                self._peers[id].connections.has_lost_messages = id in known
         self._removed = {id: PeerRoute(text).address for id, text in removed.items()}
         self._clock.set_peers(urls)
 
@@ -231,8 +227,9 @@ class RaftLink:
             self._forward_snapshot_chunks()
         if self._ticker.due():
             self._sockets.report_refusals(self._listener, "peer port", self._refusals)
-            for other in self._peers.values():
+            for id, other in self._peers.items():
                 other.tick(time.monotonic())
+                self._metrics.peer_url_answers[id].set(other.url_answers)
                 if self._members is not None:
                     other.announce(self._members)
             self._tls_watch.check()
@@ -402,7 +399,7 @@ class RaftLink:
         """Handle a PONG. The response to a probe confirms a dialled connection. Any other returns the time at which its
         PING was sent, and so gives the round trip and a reading of the peer's clocks."""
         if pong.sent & protocol.PROBE:
-            self._peers[pong.sender].connections.on_pong(pong.sent)
+            self._peers[pong.sender].on_probe_pong(pong.sent)
             return
         now = time.monotonic_ns()
         seconds = (now - pong.sent) / 1e9

@@ -18,6 +18,7 @@ from cluster.ipc.message_types import FromRemoved, PeerLost, PeerReconnected, Ti
 from cluster.ipc.peer_messages import Introduced, Introduction, PeerRequest, Removed, Verdict
 from cluster.ipc.peer_protocol import HEAD, VERSION
 from cluster.replica.links import peer_probe, return_path
+from cluster.replica.links.link_limits import EXPRESS_PEERS_MAX, LINKS_MAX
 from cluster.replica.links.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
 from tests.conftest import PortBlock
@@ -194,6 +195,77 @@ def test_a_member_is_reached_while_the_connection_to_its_old_address_looks_open(
     mover.link.connect({}, {})
     mover.link.connect({STAYER: world.url(STAYER)}, {})
     assert world.deliver(stayer, mover) not in relay.seen
+
+
+def answers(member, peer):
+    return member.metrics.peer_url_answers[peer].value
+
+
+def linked_by_one_relay(world):
+    """Two members whose only connection is the one that STAYER has dialled to OLD_ADDRESS."""
+    relay = world.relay(MOVER)
+    stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: NOWHERE})
+    world.deliver(mover, stayer)
+    world.until(lambda: answers(stayer, MOVER))
+    assert not answers(mover, STAYER)
+    return relay, stayer, mover
+
+
+@pytest.mark.parametrize(("place", "scheme"), [(NOWHERE, "http"), (OTHER, "http"), (MOVER, "https")])
+def test_a_link_outlasts_a_new_url_that_does_not_answer_and_the_way_back(world, place, scheme):
+    relay, stayer, mover = linked_by_one_relay(world)
+    other = world.start(OTHER, {})
+    connections = stayer.link._peers[MOVER].connections
+    stayer.link.connect({MOVER: world.url(place, scheme)}, {})
+    world.run(50)
+    assert not answers(stayer, MOVER)
+    assert world.deliver(stayer, mover) in relay.seen
+    assert world.deliver(mover, stayer) in relay.seen
+    assert not [item for item in other.inputs if isinstance(item, PeerRequest)]
+    stayer.link.connect({MOVER: world.url(OLD_ADDRESS)}, {})
+    world.until(lambda: answers(stayer, MOVER))
+    assert stayer.link._peers[MOVER].connections is connections
+
+
+@pytest.mark.parametrize("places", [[MOVER], [NOWHERE, MOVER]])
+def test_a_link_moves_when_a_new_url_answers(world, places):
+    relay, stayer, mover = linked_by_one_relay(world)
+    stayer.link.connect({MOVER: world.url(OTHER)}, {})  # a typing error, which is then corrected
+    stayer.link.connect({MOVER: ",".join(map(world.url, places))}, {})
+    world.until(lambda: stayer.link._peers[MOVER].url_answers)
+    assert world.deliver(stayer, mover) not in relay.seen
+    assert world.deliver(mover, stayer) not in relay.seen
+
+
+def test_an_added_url_leaves_the_connection_alone(world):
+    _, stayer, _ = linked_by_one_relay(world)
+    connections = stayer.link._peers[MOVER].connections
+    stayer.link.connect({MOVER: f"{world.url(NOWHERE)},{world.url(OLD_ADDRESS)}"}, {})
+    world.run(5)
+    assert answers(stayer, MOVER)
+    assert stayer.link._peers[MOVER].connections is connections
+
+
+def test_a_former_url_is_not_dialled_again(world):
+    relay, stayer, _ = linked_by_one_relay(world)
+    stayer.link.connect({MOVER: world.url(NOWHERE)}, {})
+    accepted = relay.accepted
+    relay.reset()
+    world.until(lambda: any(isinstance(item, PeerLost) for item in stayer.inputs))
+    world.run(50)
+    assert relay.accepted == accepted
+
+
+def test_new_urls_of_all_members_fit_into_the_poller(world):
+    stayer = world.start(STAYER, {})
+    for count in (EXPRESS_PEERS_MAX, LINKS_MAX - 1, 2):
+        for place in (NOWHERE, OTHER):
+            stayer.link.connect(dict.fromkeys(range(2, 2 + count), world.url(place)), {})
+            for link in stayer.link._peers.values():
+                link.connections.probe.confirmed = True
+        scouts = sum(link._scout is not None for link in stayer.link._peers.values())
+        assert count + scouts <= LINKS_MAX
+        assert scouts or count != EXPRESS_PEERS_MAX
 
 
 @pytest.fixture
