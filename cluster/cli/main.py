@@ -93,7 +93,10 @@ def _run(arguments: dict[str, Any]) -> int:
         return int(run(arguments))
     if sys.stdout is None:
         raise ConfigError("standard output is closed. To discard it, redirect it to /dev/null")
-    code = run(arguments)
+    from kvorum._shared.cli import progress  # lazily: a node has no use for click
+
+    with progress.logged():
+        code = run(arguments)
     sys.stdout.flush()
     return int(code)
 

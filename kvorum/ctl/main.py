@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from kvorum import __version__, errors
+from kvorum._shared.cli import progress
 from kvorum._shared.cli.interruption import signals_as_interrupts
 from kvorum._shared.spelling import closest
 from kvorum.ctl.base import passwords, streams
@@ -170,7 +171,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         passwords.hide(args)
         gc.freeze()  # at exit, collecting the imported modules would take a sixth of a command's time
     try:
-        with signals_as_interrupts():
+        with signals_as_interrupts(), progress.logged():
             code = _run(args)
             sys.stdout.flush()
         return code

@@ -1,15 +1,20 @@
-"""Progress is shown on a terminal only."""
+"""A terminal shows progress at once, and a log gets an occasional line."""
 
 from __future__ import annotations
 
 import io
+import itertools
+import re
+import subprocess
 import sys
+import threading
 
 import pytest
 
 from kvorum._shared.cli import progress
 from tests.kvorum.fake import FakeNode
 from tests.support.ctl import ctl
+from tests.timing import eventually
 
 
 class Terminal(io.StringIO):
@@ -43,11 +48,67 @@ def test_the_detail_changes_while_the_total_is_unknown(monkeypatch: pytest.Monke
         assert "measuring" in terminal.getvalue()
 
 
-def test_a_file_gets_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_log_gets_nothing_from_a_quick_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stderr", io.StringIO())
-    show_all()
+    with progress.logged():
+        show_all()
     assert sys.stderr.getvalue() == ""  # type: ignore[attr-defined]
 
 
 def test_the_output_of_a_command_stays_the_same(node: FakeNode) -> None:
     assert ctl(f"--endpoints={node.address}", "compaction", "1") == (0, b"compacted revision 1\n", b"")
+
+
+@pytest.fixture
+def log(monkeypatch: pytest.MonkeyPatch) -> io.StringIO:
+    """A log for standard error, with a line every 10 ms. A test sets sys.stderr itself, or pytest would replace it."""
+    monkeypatch.setattr(progress, "LINE_SECONDS", 0.01)
+    return io.StringIO()
+
+
+def test_a_log_gets_the_open_activities_while_they_block(log: io.StringIO, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stderr", log)
+    with progress.logged(), progress.task("Verifying") as outer:
+        outer(0, 0, "snapshot 2 of 5")
+        with progress.bar("Restoring") as inner:
+            inner(0.4, 1, "81920 changes")
+            eventually(lambda: " s: Verifying: snapshot 2 of 5; Restoring: 40%, 81920 changes\n" in log.getvalue())
+        with progress.clock("Hashing"):
+            eventually(lambda: " s: Verifying: snapshot 2 of 5; Hashing\n" in log.getvalue())
+    assert all(re.match(r"Progress after \d+ s: Verifying", line) for line in log.getvalue().splitlines())
+    assert "progress" not in [thread.name for thread in threading.enumerate()]
+
+
+def test_a_series_of_short_activities_is_reported(log: io.StringIO, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stderr", log)
+    lines: list[str] = []
+    with progress.logged(lines.append):
+        for number in itertools.count():
+            with progress.bar("Restoring"):
+                threading.Event().wait(0.002)
+            if lines or number == 10_000:
+                break
+    assert lines[0].endswith(" s: Restoring")
+    assert log.getvalue() == ""
+
+
+def test_a_terminal_gets_no_lines(log: io.StringIO, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stderr", Terminal())
+    with progress.logged(), progress.task("Verifying"):
+        assert "progress" not in [thread.name for thread in threading.enumerate()]
+
+
+def test_a_full_log_does_not_fail_the_command() -> None:
+    program = """if True:
+        import threading
+        from kvorum._shared.cli import progress
+        progress.LINE_SECONDS = 0.01
+        written = threading.Event()
+        def write(line):
+            progress._write_line(line)
+            written.set()
+        with progress.logged(write), progress.task("Saving"):
+            assert written.wait(60)
+    """
+    with open("/dev/full", "w") as full:
+        assert subprocess.run([sys.executable, "-c", program], stderr=full, check=False).returncode == 0
