@@ -43,6 +43,8 @@ _FNV_START = 0xCBF29CE484222325
 _FNV_PRIME = 0x100000001B3
 _PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
 _DEPTH_MAX = 64
+HEAD_BYTES = 2 * max(_PAGE_SIZES)
+"""A prefix of this size contains both meta pages of any file."""
 
 Entry = tuple[bytes, bytes]
 Read = Callable[[int, int], bytes]
@@ -61,17 +63,44 @@ def fnv1a(data: bytes) -> int:
     return hash
 
 
+def stated_size(head: bytes) -> int:
+    """The size of the database whose file begins with `head`, its first HEAD_BYTES. 0 if it is no database."""
+    meta = _current_meta(lambda offset, size: head[offset : offset + size])
+    if meta is None:
+        return 0
+    _, page_bytes, _, pages = meta
+    return pages * page_bytes
+
+
+def _current_meta(read: Read) -> tuple[int, int, int, int] | None:
+    """The valid meta page with the highest transaction ID, as `_meta` returns it. None if there is none."""
+    # The second meta page begins at the page size, which is not known yet, so every size is tried.
+    return max((meta for at in (0, *_PAGE_SIZES) if (meta := _meta(read, at))), default=None)
+
+
+def _meta(read: Read, at: int) -> tuple[int, int, int, int] | None:
+    """(transaction ID, page size, root page, page count) from the meta page at the offset `at`.
+
+    None if there is no valid meta page there.
+    """
+    data = read(at, PAGE.size + META_BODY.size + CHECKSUM.size)
+    if len(data) < PAGE.size + META_BODY.size + CHECKSUM.size or not PAGE.unpack_from(data)[1] & META:
+        return None
+    body = data[PAGE.size : -CHECKSUM.size]
+    magic, version, size, _, root, _, _, end, txid = META_BODY.unpack(body)
+    valid = (magic, version) == (MAGIC, VERSION) and size in _PAGE_SIZES and at in (0, size)
+    return (txid, size, root, end) if valid and data[-CHECKSUM.size :] == CHECKSUM.pack(fnv1a(body)) else None
+
+
 class Database:
     """A bbolt file of `size` bytes. The constructor and the methods raise Damaged, and whatever `read` raises."""
 
     def __init__(self, read: Read, size: int) -> None:
         self._read = read
-        # The second meta page begins at the page size, which is not known yet, so every size is tried.
-        metas = [meta for at in (0, *_PAGE_SIZES) if (meta := self._meta(at))]
-        if not metas:
+        meta = _current_meta(read)
+        if meta is None:
             raise Damaged("invalid database: it is not a bbolt database, or its beginning is damaged")
-        # The meta page with the highest transaction ID is the current one.
-        _, self._page_bytes, root, self._end = max(metas)
+        _, self._page_bytes, root, self._end = meta
         if self.size > size:
             raise Damaged(f"file size too small: it is cut off after {size} of {self.size} bytes")
         self._pages_read = 0
@@ -123,19 +152,6 @@ class Database:
         """Yield a bucket's entries one by one, in key order. Yields nothing if there is no such bucket."""
         for leaf in self.leaves(bucket):
             yield from leaf
-
-    def _meta(self, at: int) -> tuple[int, int, int, int] | None:
-        """(transaction ID, page size, root page, page count) from the meta page at the offset `at`.
-
-        None if there is no valid meta page there.
-        """
-        data = self._read(at, PAGE.size + META_BODY.size + CHECKSUM.size)
-        if len(data) < PAGE.size + META_BODY.size + CHECKSUM.size or not PAGE.unpack_from(data)[1] & META:
-            return None
-        body = data[PAGE.size : -CHECKSUM.size]
-        magic, version, size, _, root, _, _, end, txid = META_BODY.unpack(body)
-        valid = (magic, version) == (MAGIC, VERSION) and size in _PAGE_SIZES and at in (0, size)
-        return (txid, size, root, end) if valid and data[-CHECKSUM.size :] == CHECKSUM.pack(fnv1a(body)) else None
 
     def _leaves(self, root: int) -> Iterator[tuple[bytes, int, int]]:
         """Yield (page, flags, element count) for each leaf of the tree at `root`."""

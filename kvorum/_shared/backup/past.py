@@ -17,7 +17,7 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.backup import point, snapshot_file
+from kvorum._shared.backup import point, snapshot_file, unpacking
 from kvorum._shared.backup.archive import Archive
 from kvorum._shared.bbolt import Damaged, Database
 
@@ -146,17 +146,19 @@ def _empty(start: bytes, end: bytes | None, has_values: bool = True) -> Iterator
 def from_snapshot(
     path: str | Path, start: bytes, end: bytes | None, *, revision: int | None = None, progress: Progress | None = None
 ) -> Iterator[PastState]:
-    """Read a range from a snapshot file of kvorum or etcd, by default at its newest revision.
+    """Read a range from a snapshot file of kvorum or etcd, by default at its newest revision. It may be compressed.
 
     Raises point.Unavailable and OSError.
     """
     with _empty(start, end) as state:
         try:
-            with open(path, "rb") as file:
+            with unpacking.opened(path) as file:
                 snapshot = snapshot_file.verified(file.fileno())
                 oldest, newest = state._load(snapshot, revision, progress or _ignore)
         except Damaged as damage:
             raise point.Broken(f"{path} is damaged: {damage}") from damage
+        except unpacking.CannotUnpack as error:
+            raise point.Broken(str(error)) from error
         if revision is not None and not oldest <= revision <= newest:
             raise point.Outside(f"{path} does not have revision {revision}, only revisions {oldest} to {newest}")
         state.revision = newest if revision is None else revision

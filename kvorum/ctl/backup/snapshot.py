@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.backup import daily_record, snapshot_file
+from kvorum._shared.backup import daily_record, snapshot_file, unpacking
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.cli import progress
 from kvorum._shared.filesystem import atomic_write
@@ -216,7 +216,7 @@ def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callabl
 @with_settings
 def status(settings: Settings, filename: tuple[Path, ...]) -> None:
     """Prints the hash, revision, total keys, total size and storage version of the snapshot file FILENAME. Reads the
-    whole file, and verifies its checksum if it has one."""
+    whole file, and verifies its checksum if it has one. A .gz or .zip file is first unpacked in $TMPDIR."""
     if len(filename) != 1:
         raise Failure(Exit.BAD_ARGS, "snapshot status requires exactly one argument")
     printer = settings.printer()
@@ -228,18 +228,18 @@ def status(settings: Settings, filename: tuple[Path, ...]) -> None:
 
 @contextmanager
 def open_snapshot(path: Path) -> Iterator[Database]:
-    """Open a snapshot file and verify its checksum. A plain copy of a database file has no checksum.
+    """Open a snapshot file, which may be compressed, and verify its checksum. A copy of a database file has none.
 
     Raises:
       Failure: the file can't be read, or it is damaged. Damaged and decoding errors that are raised inside the context
         are converted to Failure too.
     """
     try:
-        with open(path, "rb") as file:
+        with unpacking.opened(path, activity=progress.bar) as file:
             with progress.clock("Verifying the checksum"):
                 database = snapshot_file.verified(file.fileno())
             yield database
-    except OSError as error:
+    except (OSError, unpacking.CannotUnpack) as error:
         raise Failure(Exit.ERROR, str(error)) from None
     except (Damaged, DecodeError, UnicodeDecodeError) as error:
         raise Failure(Exit.ERROR, f"{path} is damaged: {error}") from None
