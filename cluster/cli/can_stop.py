@@ -78,14 +78,18 @@ def _conclude(verdict: Verdict, command: Sequence[str]) -> int:
 def _run(command: Sequence[str]) -> int:
     """Run `command` to its end, and return its exit code. Raises Interrupted if it has been passed a signal."""
     signals: list[int] = []
-    with subprocess.Popen(command) as child:
+    child = None
 
-        def pass_on(number: int) -> None:
-            signals.append(number)
+    def pass_on(number: int) -> None:
+        signals.append(number)
+        if child is not None:
             child.send_signal(number)
 
-        with interruption.handled(pass_on):
-            child.wait()
+    with interruption.handled(pass_on):  # first, because the command runs before Popen returns
+        child = subprocess.Popen(command)
+        if signals:
+            child.send_signal(signals[0])
+        child.wait()
     if signals:
         raise interruption.Interrupted(signals[0])
     return child.returncode

@@ -1,6 +1,7 @@
 """How long `kvorum can-stop -- COMMAND` waits for a yes, and when it gives up its turn."""
 
 import signal
+import subprocess
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -61,3 +62,17 @@ def test_the_turn_outlasts_an_interrupted_command(monkeypatch, is_interrupted):
     with suppress(interruption.Interrupted):
         can_stop._in_turn(SlowMember(0), ["systemctl"])
     assert bool(ended) != is_interrupted
+
+
+def test_a_signal_reaches_a_command_that_has_just_started(monkeypatch):
+    started = []
+
+    def start(command):
+        started.append(subprocess.Popen(command))
+        signal.raise_signal(signal.SIGTERM)
+        return started[0]
+
+    monkeypatch.setattr(can_stop, "subprocess", SimpleNamespace(Popen=start))
+    with interruption.handled(interruption.interrupt), pytest.raises(interruption.Interrupted):
+        can_stop._run(["sleep", "30"])
+    assert started[0].returncode == -signal.SIGTERM

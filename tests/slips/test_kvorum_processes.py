@@ -199,10 +199,9 @@ def test_slips_with_a_reset_of_the_root_password(world, ports, closed_pipe):
 @pytest.mark.soak(except_for=["SIGTERM"])
 @each_signal
 def test_can_stop_passes_a_signal_on_and_fails_when_its_command_has_ended(world, number):
-    script = "trap 'echo signalled; read line; exit 0' TERM INT HUP; echo running; while sleep 0.05; do :; done"
-    with start(
-        [*RECIPES["can-stop"].words("can-stop"), "--", "timeout", "60", "sh", "-c", script], stdin=PIPE
-    ) as process:
+    wait = "for i in $(seq 1200); do sleep 0.05; done"
+    script = f"trap 'echo signalled; read line; exit 0' TERM INT HUP; echo running; {wait}"
+    with start([*RECIPES["can-stop"].words("can-stop"), "--", "sh", "-c", script], stdin=PIPE) as process:
         assert "running\n" in process.stdout
         process.send_signal(number)
         assert "signalled\n" in process.stdout
