@@ -216,8 +216,9 @@ _OBSTACLES = {
 _ALARMS = {
     "NOSPACE": (
         "The alarm NOSPACE is active: the data has reached its quota and writes are refused, or a disk is full.",
-        "Free space if a disk is full. Otherwise delete keys that are no longer needed, run `kvorumctl "
-        "compaction REVISION` and `kvorumctl defrag --cluster`, and then `kvorumctl alarm disarm`.",
+        "Free space if a disk is full. Otherwise delete keys that are no longer needed, and run `kvorumctl "
+        "compaction REVISION` and `kvorumctl alarm disarm`. The compaction frees the quota gradually, so disarm again "
+        "if the alarm returns.",
     ),
     "CORRUPT": (
         "The alarm CORRUPT is active: its data differ from those of the other members.",

@@ -75,7 +75,7 @@ def test_an_alarm_is_told_once_with_its_remedy() -> None:
     alarms = ["memberID:2 alarm:NOSPACE ", "memberID:3 alarm:CORRUPT "]
     full, corrupt = found(*(seen(id, errors=alarms) for id in (1, 2, 3)))
     assert (full.member, corrupt.member) == ("n2", "n3")
-    assert "compaction REVISION" in full.remedy
+    assert "`kvorumctl compaction REVISION` and `kvorumctl alarm disarm`" in full.remedy
     assert "hashkv" in corrupt.remedy
 
 
