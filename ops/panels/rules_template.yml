@@ -104,6 +104,11 @@ groups:
           group by (job, server_id, name) (
             kvorum_cluster_member{job=~".*kvorum.*"} and on (job, instance) etcd_server_has_leader{job=~".*kvorum.*"} == 1
           ) unless on (job, server_id) etcd_server_id{job=~".*kvorum.*"}
+      # The members whose links should work: they are up and have a leader. The value is 1 for a learner, otherwise 0.
+      - record: server_id:kvorum_member_linkable
+        expr: |
+          etcd_server_id{job=~".*kvorum.*"} * on (job, instance) group_left () max by (job, instance) (etcd_server_is_learner{job=~".*kvorum.*"})
+            and on (job, instance) etcd_server_has_leader{job=~".*kvorum.*"} == 1
       # A missing member keeps the labels of the target that had its name, so a pod's alert outlasts the pod's address.
       - record: instance:kvorum_member_down
         expr: |
@@ -241,6 +246,41 @@ groups:
             {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
             of cluster {{ $labels.job }} is up but has no leader or is not participating in Raft
           runbook_url: docs/monitoring.md#kvorummembercutoff
+
+      # Both ends must be linkable: a member that is down or cut off has its own alert. Two learners need no link.
+      - alert: KvorumPeerLinkBroken
+        expr: |
+          etcd_network_active_peers{job=~".*kvorum.*"} == 0
+            and on (job, instance) server_id:kvorum_member_linkable
+            and on (job, Remote) label_replace(server_id:kvorum_member_linkable, "Remote", "$1", "server_id", "(.*)")
+            unless (
+              etcd_network_active_peers{job=~".*kvorum.*"}
+                and on (job, instance) server_id:kvorum_member_linkable == 1
+                and on (job, Remote) label_replace(server_id:kvorum_member_linkable == 1, "Remote", "$1", "server_id", "(.*)")
+            )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ range printf "instance:kvorum_member_name{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ .Labels.name }}{{ else }}{{ $labels.instance }}{{ end }}
+            of cluster {{ $labels.job }} has no link to
+            {{ range printf "server_id:kvorum_member_name{job=%q,server_id=%q}" $labels.job $labels.Remote | query }}{{ .Labels.name }}{{ else }}{{ $labels.Remote }}{{ end }}
+          runbook_url: docs/monitoring.md#kvorumpeerlinkbroken
+
+      # One member that reaches the URL proves it right. A member of 0.8.0 does not report that, so its link counts.
+      - alert: KvorumPeerUrlSilent
+        expr: |
+          max by (job, Remote) (kvorum_raft_peer_url_answers{job=~".*kvorum.*"} or etcd_network_active_peers{job=~".*kvorum.*"}) == 0
+            and on (job, Remote) label_replace(server_id:kvorum_member_linkable, "Remote", "$1", "server_id", "(.*)")
+            and on (job, Remote) etcd_network_active_peers{job=~".*kvorum.*"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Cluster {{ $labels.job }}: no other member reaches
+            {{ range printf "server_id:kvorum_member_name{job=%q,server_id=%q}" $labels.job $labels.Remote | query }}{{ .Labels.name }}{{ else }}{{ $labels.Remote }}{{ end }}
+            at its peer URL
+          runbook_url: docs/monitoring.md#kvorumpeerurlsilent
 
       # The member has not applied entries that it has, or the leader reports that it lacks many, or an old one.
       - alert: KvorumMemberBehind

@@ -103,6 +103,89 @@ tests:
               summary: "c of cluster kvorum-etcd is down"
               runbook_url: docs/monitoring.md#kvorummemberdown
 
+  - name: two followers have no link, and nobody reaches the peer URL of one of them
+    interval: 1m
+    input_series:
+      - {series: 'kvorum_cluster_member{job="kvorum-etcd", instance="a", server_id="3", name="n3", role="voter"}', values: "1x10"}
+      - {series: 'etcd_server_id{job="kvorum-etcd", instance="a", server_id="1"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-etcd", instance="a"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-etcd", instance="a"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-etcd", instance="a", Local="1", Remote="2"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-etcd", instance="a", Local="1", Remote="3"}', values: "1x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-etcd", instance="a", Local="1", Remote="2"}', values: "1x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-etcd", instance="a", Local="1", Remote="3"}', values: "0x10"}
+      - {series: 'etcd_server_id{job="kvorum-etcd", instance="b", server_id="2"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-etcd", instance="b"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-etcd", instance="b"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-etcd", instance="b", Local="2", Remote="3"}', values: "0x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-etcd", instance="b", Local="2", Remote="3"}', values: "0x10"}
+      - {series: 'etcd_server_id{job="kvorum-etcd", instance="c", server_id="3"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-etcd", instance="c"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-etcd", instance="c"}', values: "1x10"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KvorumPeerLinkBroken}
+      - {eval_time: 4m, alertname: KvorumPeerUrlSilent}
+      - eval_time: 6m
+        alertname: KvorumPeerLinkBroken
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: b, Local: "2", Remote: "3"}
+            exp_annotations:
+              summary: "b of cluster kvorum-etcd has no link to n3"
+              runbook_url: docs/monitoring.md#kvorumpeerlinkbroken
+      - eval_time: 6m
+        alertname: KvorumPeerUrlSilent
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, Remote: "3"}
+            exp_annotations:
+              summary: "Cluster kvorum-etcd: no other member reaches n3 at its peer URL"
+              runbook_url: docs/monitoring.md#kvorumpeerurlsilent
+
+  - name: links that need no alert of their own
+    interval: 1m
+    input_series:
+      # 1 cannot dial 2 and 3. But 3 reaches 2, and 2 runs 0.8.0, so it may reach 3.
+      - {series: 'etcd_server_id{job="kvorum-nat", instance="a", server_id="1"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-nat", instance="a"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-nat", instance="a"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-nat", instance="a", Local="1", Remote="2"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-nat", instance="a", Local="1", Remote="3"}', values: "1x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-nat", instance="a", Local="1", Remote="2"}', values: "0x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-nat", instance="a", Local="1", Remote="3"}', values: "0x10"}
+      - {series: 'etcd_server_id{job="kvorum-nat", instance="b", server_id="2"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-nat", instance="b"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-nat", instance="b"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-nat", instance="b", Local="2", Remote="3"}', values: "1x10"}
+      - {series: 'etcd_server_id{job="kvorum-nat", instance="c", server_id="3"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-nat", instance="c"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-nat", instance="c"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-nat", instance="c", Local="3", Remote="2"}', values: "1x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-nat", instance="c", Local="3", Remote="2"}', values: "1x10"}
+      # 2 is cut off, and 3 is down.
+      - {series: 'etcd_server_id{job="kvorum-down", instance="a", server_id="1"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-down", instance="a"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-down", instance="a"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-down", instance="a", Local="1", Remote="2"}', values: "0x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-down", instance="a", Local="1", Remote="3"}', values: "0x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-down", instance="a", Local="1", Remote="2"}', values: "0x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-down", instance="a", Local="1", Remote="3"}', values: "0x10"}
+      - {series: 'etcd_server_id{job="kvorum-down", instance="b", server_id="2"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-down", instance="b"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-down", instance="b"}', values: "0x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-down", instance="b", Local="2", Remote="1"}', values: "0x10"}
+      - {series: 'kvorum_raft_peer_url_answers{job="kvorum-down", instance="b", Local="2", Remote="1"}', values: "0x10"}
+      # Two learners.
+      - {series: 'etcd_server_id{job="kvorum-sites", instance="a", server_id="1"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-sites", instance="a"}', values: "1x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-sites", instance="a"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-sites", instance="a", Local="1", Remote="2"}', values: "0x10"}
+      - {series: 'etcd_server_id{job="kvorum-sites", instance="b", server_id="2"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-sites", instance="b"}', values: "1x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-sites", instance="b"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-sites", instance="b", Local="2", Remote="1"}', values: "0x10"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KvorumPeerLinkBroken}
+      - {eval_time: 10m, alertname: KvorumPeerUrlSilent}
+
   - name: no member knows a leader; before, one was cut off
     interval: 1m
     input_series:

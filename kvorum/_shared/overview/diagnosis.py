@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.manual import RUNBOOK
-from kvorum._shared.overview import setup, thresholds, way_back
+from kvorum._shared.overview import links, setup, thresholds, way_back
 from kvorum._shared.overview.not_ready import NOT_READY
 from kvorum._shared.overview.survey import Seen, Survey
 
@@ -38,6 +38,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_processes(survey),
         *_damage(survey),
         *_alarms(survey),
+        *link_problems(survey),
         *_reads(survey),
         *_behind(survey),
         *_strain(survey),
@@ -144,14 +145,33 @@ def _unreached(survey: Survey) -> Iterator[Problem]:
 def _processes(survey: Survey) -> Iterator[Problem]:
     """Report each process of a member whose event loop has not run for too long, or that keeps crashing."""
     for one in survey.members:
-        for _, labels, turned in setup.labelled(one, "kvorum_process_last_turn_timestamp_seconds"):
-            seconds = one.metrics.get("kvorum_time_seconds", 0.0) - turned
-            if turned and seconds > thresholds.HANG_SECONDS:
-                what = f"Its {labels['process']} process has hung for {seconds:,.0f} s."
-                yield Problem(one.name, what, "Check the machine's disk and memory, and restart the member.")
-        for _, labels, _ in setup.labelled(one, "kvorum_process_crash_looping"):
+        for process, seconds in setup.hung_processes(one).items():
+            what = f"Its {process} process has hung for {seconds:,.0f} s."
+            yield Problem(one.name, what, "Check the machine's disk and memory, and restart the member.")
+        for process in setup.crashing_processes(one):
             remedy = "Its log gives the reason before each restart (`journalctl -u kvorum`)."
-            yield Problem(one.name, f"Its {labels['process']} process keeps crashing.", remedy)
+            yield Problem(one.name, f"Its {process} process keeps crashing.", remedy)
+
+
+def link_problems(survey: Survey) -> Iterator[Problem]:
+    """Report the broken links between running members, and the peer URLs at which no member gets a response."""
+    for one, others in links.broken_links(survey):
+        urls = "; ".join(f"{member.name} at {_urls(member)}" for member in (one, *others))
+        remedy = (
+            "Let the members connect to each other's peer URLs: check the firewalls, and --listen-peer-urls. Their "
+            "logs say why a connection fails. Correct a wrong URL with `kvorumctl member update NAME --peer-urls=URL`."
+        )
+        yield Problem(one.name, f"It has no link to {_names(others)} in either direction ({urls}).", remedy)
+    for one in links.with_silent_url(survey):
+        remedy = (
+            "If it is moving, restart it with its new --listen-peer-urls. If the URL is wrong, run "
+            f"`kvorumctl member update {one.id:x} --peer-urls=URL`. Otherwise open that port to the other members."
+        )
+        yield Problem(one.name, f"No other member reaches it at its peer URL {_urls(one)}.", remedy)
+
+
+def _urls(member: Seen) -> str:
+    return ",".join(member.peer_urls)
 
 
 _DAMAGED = "kvorum: this member's store is damaged: "

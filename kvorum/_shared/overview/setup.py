@@ -1,4 +1,4 @@
-"""Reads what members report about their certificates and settings (cluster/apply/setup_facts.py). Pure."""
+"""Reads what members report about their processes, certificates and settings (cluster/apply/setup_facts.py). Pure."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 
+from kvorum._shared.overview import thresholds
 from kvorum._shared.overview.survey import Seen
 
 _LABEL = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*")')
@@ -16,6 +17,18 @@ def labelled(one: Seen, metric: str) -> Iterator[tuple[str, dict[str, str], floa
     for name, value in one.metrics.items():
         if name.startswith(f"{metric}{{"):
             yield name, {label: json.loads(quoted) for label, quoted in _LABEL.findall(name)}, value
+
+
+def hung_processes(one: Seen) -> dict[str, float]:
+    """The member's processes whose event loop has not run for too long, each with that time in seconds."""
+    now = one.metrics.get("kvorum_time_seconds", 0.0)
+    turns = labelled(one, "kvorum_process_last_turn_timestamp_seconds")
+    return {labels["process"]: now - at for _, labels, at in turns if at and now - at > thresholds.HANG_SECONDS}
+
+
+def crashing_processes(one: Seen) -> list[str]:
+    """The member's processes that keep crashing."""
+    return [labels["process"] for _, labels, _ in labelled(one, "kvorum_process_crash_looping")]
 
 
 def differences(members: Sequence[Seen]) -> Iterator[tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""The content of `kvorumctl top` and of a node's status page, as text lines and tables without layout.
+"""The content of `kvorumctl top`, `check health`, the console and the status page, as texts and tables without layout.
 
 A *survey* is one reading of the status and metrics of all members (survey.py). Rates and mean durations need two. Pure.
 """
@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.overview import setup
+from kvorum._shared.overview import links
 from kvorum._shared.overview.callers import Rates, busiest_callers
 from kvorum._shared.overview.diagnosis import Problem, disk_free, lag, problems, size
 from kvorum._shared.overview.quorum import spare_voters
@@ -34,7 +34,7 @@ class View(NamedTuple):
     problems: Sequence[Problem]
     tolerance: str
     combined: Table
-    """The table for a web page: the main figures of `members`, with each member's address, version and uptime."""
+    """The table for a web page: `member_table`, each member's address and uptime, and the figures of `members`."""
     members: Table
     load: Table
     native: Table
@@ -48,15 +48,20 @@ class View(NamedTuple):
 MEMBERS = ("MEMBER", "ROLE", "LAG", "READ ms", "FSYNC ms", "APPLY ms", "DATA", "QUOTA", "DISK FREE")
 LOAD = ("MEMBER", "GETS/s", "CALLS/s", "EVENTS/s", "WATCHERS", "STREAMS", "CPU", "MEMORY")
 NATIVE = ("MEMBER", "NATIVE CALLS/s", "FAILED/s", "MEAN ms")
-LEGEND = {
-    "LAG": "log entries that the member has not applied yet",
+OVERVIEW = ("MEMBER", "ROLE", "RELEASE", "LAG", "CANNOT REACH")
+_FIGURES = {
     "READ ms": "latency of the latest linearizable read",
     "FSYNC ms": "mean time to make a write durable",
     "DATA": "keys and their history, as the quota counts them",
     "QUOTA": "the share of the quota that is in use",
     "DISK FREE": "free space on the member's disk",
 }
-COMBINED = ("MEMBER", "ROLE", "ADDRESS", "VERSION", "UPTIME", *LEGEND)
+LEGEND = {
+    "LAG": "log entries that the member has not applied yet",
+    "CANNOT REACH": "members with which it has no link in either direction",
+    **_FIGURES,
+}
+COMBINED = (*OVERVIEW, "ADDRESS", "UPTIME", *_FIGURES)
 
 
 def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
@@ -81,6 +86,18 @@ def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
         _callers("BUSIEST ADDRESSES", callers.addresses, callers.total),
         _notes(now),
     )
+
+
+def member_table(survey: Survey) -> Table:
+    """Each member's name, role, release and lag, and the members that it cannot reach."""
+    return Table(OVERVIEW, [_overview_row(survey, one) for one in survey.members])
+
+
+def _overview_row(survey: Survey, one: Seen) -> list[str]:
+    behind = "-" if one.status is None else f"{lag(one.status, survey):,}"
+    peers = links.cannot_reach(survey, one)
+    names = "-" if peers is None else ", ".join(peer.name for peer in peers)
+    return [one.name, role(survey, one), one.release or "-", behind, names or "none"]
 
 
 class Change:
@@ -184,11 +201,10 @@ def _combined_row(now: Survey, change: Change) -> list[str]:
     """A member's row in View.combined."""
     one = change.now
     member = _member_row(now, change)
-    version = next((labels.get("version") for _, labels, _ in setup.labelled(one, "kvorum_version")), None)
     start = one.metrics.get("process_start_time_seconds")
     uptime = _duration(one.metrics["kvorum_time_seconds"] - start) if start else "-"
-    identity = [one.endpoint.removeprefix("tcp://") or "-", version or "-", uptime]
-    return [*member[:2], *identity, *(member[MEMBERS.index(column)] for column in LEGEND)]
+    address = one.endpoint.removeprefix("tcp://") or "-"
+    return [*_overview_row(now, one), address, uptime, *(member[MEMBERS.index(column)] for column in _FIGURES)]
 
 
 def _duration(seconds: float) -> str:

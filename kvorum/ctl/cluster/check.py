@@ -15,19 +15,22 @@ from kvorum._shared.backup.archive import READ_AHEAD_SEGMENTS, Archive, ArchiveE
 from kvorum._shared.backup.objects import StoreError
 from kvorum._shared.backup.store import open_store
 from kvorum._shared.overview import thresholds, way_back
-from kvorum._shared.overview.diagnosis import Problem, problems
+from kvorum._shared.overview.diagnosis import Problem, link_problems, problems
 from kvorum._shared.overview.survey import Survey, Surveyor
+from kvorum._shared.overview.tables import Table, member_table
+from kvorum._shared.printable import printable
 from kvorum._shared.threads import parallel_map
 from kvorum.ctl.base import go_format
 from kvorum.ctl.base.connections import Connections
 from kvorum.ctl.base.errors import Exit, Failure
 from kvorum.ctl.base.options import Command, Group, Settings, with_settings
 from kvorum.ctl.cluster import load
+from kvorum.ctl.cluster.report import member_overview
 
 ELECTION_SECONDS = 3.0
-"""How long to wait before asking the members again, if one of them has no leader. Only then is that reported.
+"""How long to wait before asking the members again, if one lacks a leader or a link. Only then is that reported.
 
-An election takes one or two timeouts of 1 s, and so does a restart.
+An election takes one or two timeouts of 1 s, and so do a restart and the new connections after it.
 """
 
 
@@ -40,14 +43,15 @@ def check() -> None:
 @click.option("--archive", metavar="ARCHIVE", help="Also check the continuous backup in this directory or bucket.")
 @with_settings
 def health(settings: Settings, archive: str | None) -> None:
-    """Queries every member, and reports each problem with its remedy.
+    """Queries every member, and reports each problem with its remedy. A table follows, with each member's role, release
+    and lag in log entries, and the members that it cannot reach. "-" means unknown.
 
-    It detects unreachable, lagging or overloaded members, hung or crashing processes, a missing leader, alarms, a
-    damaged store, a slow disk, a nearly full quota or disk, expiring certificates, failed reloads, failed or missing
-    daily snapshots, clock skew, settings that differ, and an even number of voting members. Name every node in
-    --endpoints to detect nodes that form separate clusters. With --archive, it also detects a continuous backup that
-    has stopped or lacks a file, and reads the newest snapshot and its changes to verify their checksums. Exits with 0
-    only if it finds no problem.
+    It detects unreachable, lagging or overloaded members, broken links between members, peer URLs that do not respond,
+    hung or crashing processes, a missing leader, alarms, a damaged store, a slow disk, a nearly full quota or disk,
+    expiring certificates, failed reloads, failed or missing daily snapshots, clock skew, settings that differ, and an
+    even number of voting members. Name every node in --endpoints to detect nodes that form separate clusters. With
+    --archive, it also detects a continuous backup that has stopped or lacks a file, and reads the newest snapshot and
+    its changes to verify their checksums. Exits with 0 only if it finds no problem.
 
     It also says to which release the cluster can go back: on a terminal, in JSON, and whenever a member has
     compatible-with.
@@ -56,8 +60,10 @@ def health(settings: Settings, archive: str | None) -> None:
     with Connections(settings, settings.command_timeout) as connections:
         try:
             surveyor = Surveyor(connections.ask, settings.endpoints)
+            began = time.monotonic()
             survey = surveyor.survey()
-            if not all(status.leader for _, status in survey.answering):  # an election may be in progress
+            has_timed_out = time.monotonic() - began >= settings.command_timeout  # a second survey would too
+            if not has_timed_out and _may_settle(survey):
                 time.sleep(ELECTION_SECONDS)
                 survey = surveyor.survey()
         except (errors.Unavailable, errors.Ambiguous) as error:
@@ -69,18 +75,27 @@ def health(settings: Settings, archive: str | None) -> None:
     release, _ = way_back.oldest_release(survey)
     if settings.write_out == "json":
         listed = [one._asdict() for one in found]
-        print(go_format.dumps({"health": not found, "problems": listed, "can_go_back_to": release}))
+        members = [member_overview(survey, one) for one in survey.members]
+        print(go_format.dumps({"health": not found, "problems": listed, "can_go_back_to": release, "members": members}))
     else:
-        print("\n".join(_described(survey, found)))
-        # Scripts compare the text, so the extra line needs a terminal, or a member with the setting compatible-with.
+        lines = _described(survey, found)
         if release and (sys.stdout.isatty() or way_back.is_requested(survey)):
-            print(way_back.describe(survey))
+            lines.append(way_back.describe(survey))
+        print(*map(_safe, lines), "", *_aligned(member_table(survey)), sep="\n")
     if found:
         raise click.exceptions.Exit(Exit.ERROR)
 
 
 check.add_command(load.perf)
 check.add_command(load.datascale)
+
+
+def _may_settle(survey: Survey) -> bool:
+    """Whether the survey may show an election or a restart in progress. Without a majority, nothing can settle."""
+    voters = [one for one in survey.members if not one.is_learner]
+    if 2 * sum(one.status is not None for one in voters) <= len(voters):
+        return False
+    return not all(status.leader for _, status in survey.answering) or any(link_problems(survey))
 
 
 def _backup_problems(location: str, cluster_id: int) -> Iterator[Problem]:
@@ -131,3 +146,16 @@ def _described(survey: Survey, found: Sequence[Problem]) -> list[str]:
     for member, what, remedy in found:
         lines += [f"{member}: {what}" if member else what, f"  {remedy}"]
     return lines
+
+
+def _aligned(table: Table) -> Iterator[str]:
+    """The lines of a table. No cell is shortened, so that a name can be pasted into a command."""
+    rows = [[_safe(cell) for cell in row] for row in (table.header, *table.rows)]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        yield "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
+
+
+def _safe(text: str) -> str:
+    """The text with its control characters escaped. A member's name can have any."""
+    return text if text.isprintable() else printable(text.encode(errors="surrogateescape"))

@@ -1,4 +1,4 @@
-"""The content of `kvorumctl top -w json`: the figures of tables.py as numbers. An unknown figure is None. Pure."""
+"""The figures of tables.py as numbers, for `-w json` of `top` and `check health`. An unknown figure is None. Pure."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from kvorum._shared.overview.callers import Rates, busiest_callers
 from kvorum._shared.overview.diagnosis import disk_free, lag, problems
-from kvorum._shared.overview.survey import Survey
+from kvorum._shared.overview.links import cannot_reach
+from kvorum._shared.overview.survey import Seen, Survey
 from kvorum._shared.overview.tables import Change, prefix_changes, role
 from kvorum._shared.printable import printable
 
@@ -30,6 +31,20 @@ def report(before: Survey, now: Survey) -> dict[str, object]:
     }
 
 
+def member_overview(survey: Survey, one: Seen) -> dict[str, object]:
+    """The JSON object for a member's row in `tables.member_table`."""
+    peers = cannot_reach(survey, one)
+    return _identity(survey, one) | {
+        "release": one.release or None,
+        "lag": None if one.status is None else lag(one.status, survey),
+        "cannot_reach": None if peers is None else [peer.name for peer in peers],
+    }
+
+
+def _identity(survey: Survey, one: Seen) -> dict[str, object]:
+    return {"name": one.name, "id": f"{one.id:x}", "role": role(survey, one)}
+
+
 def _rates(rates: Sequence[Rates]) -> list[dict[str, object]]:
     return [
         {"name": printable(name), "calls_per_second": calls, "used_seconds_per_second": seconds}
@@ -40,7 +55,7 @@ def _rates(rates: Sequence[Rates]) -> list[dict[str, object]]:
 def _member(now: Survey, change: Change) -> dict[str, object]:
     one = change.now
     status = change.now.status
-    identity: dict[str, object] = {"name": one.name, "id": f"{one.id:x}", "role": role(now, one)}
+    identity = _identity(now, one)
     if status is None:
         return identity
     return identity | {

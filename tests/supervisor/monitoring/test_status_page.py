@@ -91,8 +91,8 @@ def test_the_page_shows_the_members_and_what_is_wrong(members: Members) -> None:
 def test_one_table_has_each_members_address_version_and_uptime(members: Members) -> None:
     body = page_of(members).render()[2]
     assert body.count(b"<table") == 1
-    assert b"<td>n1<td>leader<td>a:1<td>9.8.7<td>3 h<td>0<td>" in body
-    assert b"<td>silent<td>b:1<td>-<td>-<td>-<td>" in body
+    assert b"<td>n1<td>leader<td>9.8.7<td>0<td>-<td>a:1<td>3 h<td>" in body
+    assert b"<td>silent<td>-<td>-<td>-<td>b:1<td>-<td>" in body
     assert len({line.count(b"<td>") + line.count(b"<th>") for line in body.splitlines() if b"<tr>" in line}) == 1
     assert b"Failure tolerance: none." in body
 

@@ -95,7 +95,10 @@ def test_the_cluster_lists_its_members_and_how_they_are(cluster: Cluster) -> Non
     assert health.code == 0
     assert len(re.findall(r"(?m) is healthy: successfully committed proposal: took = [\d.]+(ms|s)$", health.out)) == 3
     well = f"All is well: all 3 members answer, and node{cluster.leader() + 1} leads.\n"
-    eventually(lambda: kvorumctl(cluster.endpoint(1), "check", "health") == (0, well, ""), what="all is well")
+    eventually(lambda: kvorumctl(cluster.endpoint(1), "check", "health").out.startswith(well), what="all is well")
+    check = kvorumctl(cluster.endpoint(1), "check", "health")
+    assert (check.code, check.err) == (0, "")
+    assert len(re.findall(r"(?m)^node\d +(leader|follower) +\d+\.\d+\S+ +\d+ +none$", check.out)) == 3, check.out
     status, page = cluster.http(2, "/")
     assert status == 200
     assert all(f"<td>node{node}<td>" in page for node in (1, 2, 3)), "a browser sees the same"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import time
 from pathlib import Path
@@ -10,17 +11,19 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.overview.survey import Survey, Surveyor
 from kvorum.ctl.cluster import check, load
 from kvorum.wire import Method, Record
 from tests.kvorum._shared.backup.archived import Archived
 from tests.kvorum.fake import Answer, FakeNode, Store
 from tests.support.ctl import Start, ctl
+from tests.support.surveys import links, seen
 
 
 def test_health_says_what_is_wrong_and_what_to_do(node: FakeNode) -> None:
     code, out, err = ctl(f"--endpoints={node.address}", "check", "health")
     assert (code, err) == (1, b"")
-    what, remedy = out.decode().splitlines()
+    what, remedy, *_ = out.decode().splitlines()
     assert what == "b2: It was added and has never started."
     assert "member remove b2" in remedy
 
@@ -37,6 +40,49 @@ def test_an_election_is_no_problem_unless_it_lasts(start: Start, monkeypatch: py
     command = f"--endpoints={start(handle).address}", "check", "health"
     assert b"There is no leader" not in ctl(*command)[1]
     assert b"There is no leader" in ctl(*command)[1]
+
+
+@pytest.fixture
+def surveys(monkeypatch: pytest.MonkeyPatch) -> list[Survey]:
+    """What the next surveys find, in order."""
+    found: list[Survey] = []
+    monkeypatch.setattr(Surveyor, "survey", lambda _: found.pop(0))
+    monkeypatch.setattr(check, "ELECTION_SECONDS", 0.0)
+    return found
+
+
+def test_health_shows_each_member_as_text_and_as_json(node: FakeNode, surveys: list[Survey]) -> None:
+    new = seen(1, metrics=links([2, 3], unreachable=[3]) | {'kvorum_version{version="0.9.0"}': 1})
+    old = seen(2, metrics={'kvorum_version{version="0.8.0"}': 1}, raftAppliedIndex=98_000)
+    down = seen(3, error="late")
+    down.name = "n3\x1b\n"
+    surveys += [Survey(1, [new, old, down])] * 2
+    command = f"--endpoints={node.address}", "check", "health"
+    what, _, *table = ctl(*command)[1].decode().splitlines()
+    assert what == r"n3\x1b\n: It does not answer: late."
+    assert table == [
+        "",
+        "MEMBER    ROLE      RELEASE  LAG    CANNOT REACH",
+        r"n1        leader    0.9.0    0      n3\x1b\n",
+        "n2        follower  0.8.0    2,000  -",
+        r"n3\x1b\n  silent    -        -      -",
+    ]
+    assert json.loads(ctl(*command, "-w", "json")[1])["members"] == [
+        {"name": "n1", "id": "1", "role": "leader", "release": "0.9.0", "lag": 0, "cannot_reach": [down.name]},
+        {"name": "n2", "id": "2", "role": "follower", "release": "0.8.0", "lag": 2000, "cannot_reach": None},
+        {"name": down.name, "id": "3", "role": "silent", "release": None, "lag": None, "cannot_reach": None},
+    ]
+
+
+def test_a_missing_link_is_no_problem_unless_it_lasts(node: FakeNode, surveys: list[Survey]) -> None:
+    broken = Survey(1, [seen(1), seen(2), seen(3, metrics=links([1, 2], unreachable=[2]))])
+    surveys += [broken, Survey(1, [seen(1), seen(2), seen(3)]), broken, broken]
+    assert [ctl(f"--endpoints={node.address}", "check", "health")[0] for _ in range(2)] == [0, 1]
+
+
+def test_without_a_majority_the_members_are_asked_once(node: FakeNode, surveys: list[Survey]) -> None:
+    surveys.append(Survey(1, [seen(1, leader=0), seen(2, error="late"), seen(3, error="late")]))
+    assert b"1 of 3 voting members answer" in ctl(f"--endpoints={node.address}", "check", "health")[1]
 
 
 @pytest.mark.parametrize("damage", ["lost old changes", "altered snapshot", "altered changes"])
