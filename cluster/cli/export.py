@@ -4,13 +4,17 @@ The store holds only what the node has applied. After a kill the log has more en
 which of them are committed. So a store that is behind its log is refused: start the node, let it catch up, and stop it
 with SIGTERM. That check needs this member's WAL, so a missing, damaged or another member's WAL is refused too.
 
-The snapshot gets its name only when it is complete and synced, and never replaces a file.
+The node's data is only read, so it can be on a read-only mount. The snapshot gets its name only when it is complete and
+synced, and never replaces a file.
 """
 
 from __future__ import annotations
 
+import fcntl
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from cluster.cli.wal import format_obstacle
@@ -23,7 +27,7 @@ from kvorum._shared.cli import progress
 from kvorum._shared.filesystem import atomic_write, exists, is_dir
 from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
-from storage.engine.rocks_errors import StoreDamaged, StoreInUse
+from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
 from storage.log import wal as journal
 from storage.migrations.detection import segments
@@ -50,34 +54,48 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
             return _damaged(where, f"it was moved to {damage.aside(where / 'store')}")
         return refused(wrong_path.explain(where) or f"{where} contains no store")
     try:
-        damage.verify(where / "store")
-        engine = RocksEngine(where / "store")
-    except StoreInUse:
+        with stopped(where):
+            damage.verify(where / "store")
+            with closing(RocksEngine.view(where / "store", tries=1)) as engine:
+                return _export(where, Keyspace(engine), wal, target, is_wal_given=bool(wal_dir))
+    except BlockingIOError:
         return refused(f"the node of {where} is running: stop it first")
-    except StoreDamaged as error:
-        return _damaged(where, str(error))
-    except (OSError, UnknownFormat) as error:
-        return refused(f"cannot open the store in {where}: {error}")
-    try:
-        keyspace = Keyspace(engine)
-        if reason := wal_obstacle(where, wal, is_given=bool(wal_dir)):
-            return refused(reason)
-        last = last_index(wal)
-        if keyspace.applied[0] < last:
-            text = f"the store of {where} has applied entry {keyspace.applied[0]} but its log ends at entry {last}"
-            return refused(f"{text}: start the node and stop it with SIGTERM. If it does not start, use --salvage")
-        if not keyspace.applied[0]:
-            return refused(f"the member of {where} has no data: it has never reached a quorum")
-        if found := next((finding for finding in journal.verify(wal) if not finding.ok), None):
-            return _damaged_wal(found.file, found.offset)
-        print(write(keyspace, target))
     except StoreDamaged as error:
         return _damaged(where, str(blob_files.located(where / "store", error)))
     except (OSError, UnknownFormat, UnusableDataDir) as error:
-        return refused(str(error))
-    finally:
-        engine.close()
+        return refused(f"cannot export {where}: {error}")
+
+
+def _export(data_dir: Path, keyspace: Keyspace, wal: Path, target: Path, *, is_wal_given: bool) -> int:
+    """Write the snapshot, unless the WAL shows that the store may lack writes. Returns the exit code."""
+    if reason := wal_obstacle(data_dir, wal, is_given=is_wal_given):
+        return refused(reason)
+    last = last_index(wal)
+    if keyspace.applied[0] < last:
+        return refused(
+            f"the store of {data_dir} has applied entry {keyspace.applied[0]} but its log ends at entry {last}: start "
+            "the node and stop it with SIGTERM. Or add --whole-log, which can include unacknowledged writes"
+        )
+    if not keyspace.applied[0]:
+        return refused(f"the member of {data_dir} has no data: it has never reached a quorum")
+    if found := next((finding for finding in journal.verify(wal) if not finding.ok), None):
+        return _damaged_wal(found.file, found.offset)
+    print(write(keyspace, target))
     return 0
+
+
+@contextmanager
+def stopped(data_dir: Path, *others: Path) -> Iterator[None]:
+    """Keep the node from starting, by sharing its locks and those on `others`. This writes nothing.
+
+    Raises BlockingIOError if the node is running, or another OSError.
+    """
+    with ExitStack() as stack:
+        for path in (*data_dir.glob("LOCK*"), *others):
+            lock = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            stack.callback(os.close, lock)
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        yield
 
 
 def obstacle(data_dir: Path, wal: Path, target: Path) -> str:

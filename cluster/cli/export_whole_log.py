@@ -7,12 +7,11 @@ read, so a crash cannot harm them. Their locks keep the node from starting meanw
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sys
-import tempfile
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from cluster.cli import export
 from cluster.datadir import whole_log
@@ -39,12 +38,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
     try:
         if reason := export.obstacle(where, wal, target) or _wal_obstacle(where, wal):
             return export.refused(reason)
-        with ExitStack() as stack:
-            for path in (*where.glob("LOCK*"), wal):
-                lock = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-                stack.callback(os.close, lock)
-                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            scratch = stack.enter_context(tempfile.TemporaryDirectory(".export", f"{target.name}.", target.parent))
+        with export.stopped(where, wal), TemporaryDirectory(".export", f"{target.name}.", target.parent) as scratch:
             return _export(where, ReadableLog(wal), Path(scratch), target)
     except BlockingIOError:
         return export.refused(f"the node of {where} is running: stop it first")

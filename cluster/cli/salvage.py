@@ -7,13 +7,12 @@ its losses having been printed.
 
 from __future__ import annotations
 
-import fcntl
 import secrets
 import sys
-import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import bcrypt
 
@@ -47,10 +46,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
             return export.refused(obstacle)
         if any(target.resolve().is_relative_to(kept.resolve()) for kept in (where, wal)):
             return export.refused(f"{target} is inside the node's directories, which a salvage does not change")
-        with ExitStack() as stack:
-            for lock in where.glob("LOCK*"):
-                fcntl.flock(stack.enter_context(open(lock, "rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
-            scratch = stack.enter_context(tempfile.TemporaryDirectory(".salvage", f"{target.name}.", target.parent))
+        with export.stopped(where), TemporaryDirectory(".salvage", f"{target.name}.", target.parent) as scratch:
             return _salvage(where / "store", wal, Path(scratch), target)
     except BlockingIOError:
         return export.refused(f"the node of {where} is running: stop it first")

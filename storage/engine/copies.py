@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import tempfile
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -25,6 +26,11 @@ _DESCRIPTORS = Path("/proc/self/fd")
 def data_files(store: Path) -> list[Path]:
     """The tables and blob files in a directory, which need not exist."""
     return [path for suffix in DATA_SUFFIXES for path in store.glob(f"*{suffix}")]
+
+
+def is_writable(store: Path) -> bool:
+    """Whether the store can be opened in place. rocksdict writes a file into it even for a read-only opening."""
+    return os.access(store, os.W_OK)
 
 
 def assemble(store: Path, copy: Path, link: Callable[[Path, Path], None] = os.link) -> list[str]:
@@ -62,12 +68,13 @@ class PinnedCopy:
     """A copy of a store whose data files stay readable in this process, whatever the store's owner deletes.
 
     It is store/view.PID.N/, with symbolic links to descriptors of this process. Unlike hard links, these hold no disk
-    space once the process has ended. `remove_pinned` removes the directories of a process that was killed.
+    space once the process has ended. `remove_pinned` removes the directories of a process that was killed. If the store
+    cannot be written, the directory is in $TMPDIR instead.
     """
 
     def __init__(self, store: Path) -> None:
         self._descriptors: dict[str, int] = {}
-        self.path = _new_directory(store)
+        self.path = _new_directory(store) if is_writable(store) else _temporary_directory(store)
         try:
             assemble(store, self.path, self._pin if exists(_DESCRIPTORS) else os.link)
         except BaseException:
@@ -116,6 +123,13 @@ def _new_directory(store: Path) -> Path:
             path.mkdir(0o700)
             return path
         number += 1
+
+
+def _temporary_directory(store: Path) -> Path:
+    try:
+        return Path(tempfile.mkdtemp(prefix="kvorum.view-"))
+    except FileNotFoundError as error:
+        raise OSError(f"{store} is read-only, so set TMPDIR to a writable directory") from error
 
 
 def remove_pinned(store: Path, pid: str = "*") -> None:

@@ -60,7 +60,7 @@ from storage import formats, row_keys
 from storage.engine import blob_files, manifest, references, rocks_options
 from storage.engine.base import Batch, Probe, Rows
 from storage.engine.blob_garbage import BlobBytes
-from storage.engine.copies import PinnedCopy, data_files
+from storage.engine.copies import PinnedCopy, data_files, is_writable
 from storage.engine.cursors import Keys, Pairs, RowProbe, RowValues
 from storage.engine.range_cache import CachedRange, CachedRows, RangeCache
 from storage.engine.references import Lookup
@@ -115,7 +115,8 @@ class RocksEngine:
     @classmethod
     def _view(cls, path: Path, *, has_owner: bool) -> RocksEngine:
         """Make one attempt to open a view. `has_owner` says that another process may be writing the store. If it also
-        has blob files, the view reads a PinnedCopy, so that the owner cannot delete them under it."""
+        has blob files, the view reads a PinnedCopy, so that the owner cannot delete them under it. So does the view
+        of a store on a read-only mount, because rocksdict writes into the directory that it opens."""
         if not exists(path / "CURRENT") and not data_files(path):
             raise OSError(f"there is no store in {path}")  # rocksdict would create the directory, and a file in it
         options = store_options()
@@ -123,7 +124,7 @@ class RocksEngine:
         options.set_advise_random_on_open(False)  # a backup reads blob files in order, and needs the kernel's readahead
         with ExitStack() as undo:
             pinned = None
-            if has_owner and any(path.glob("*.blob")):
+            if not is_writable(path) or (has_owner and any(path.glob("*.blob"))):
                 pinned = undo.enter_context(closing(PinnedCopy(path)))
             else:
                 options.set_max_open_files(-1)
