@@ -52,6 +52,8 @@ from cluster.runtime import log, memory_limit
 from cluster.runtime.exits import Exit
 from kvorum._shared.cli import interruption
 
+_RESTORE_SWITCHES = ("--skip-hash-check", "--mark-compacted", "--new-lease-ids", "--keep-history")
+
 
 def main(argv: Sequence[str] | None = None, gather: Gather = gather, *, as_etcd: bool = False) -> int:
     """Run the `kvorum` command. Returns the exit code; USAGE for invalid arguments.
@@ -60,7 +62,9 @@ def main(argv: Sequence[str] | None = None, gather: Gather = gather, *, as_etcd:
       as_etcd: the command has replaced etcd under its name, so a node's --version begins with etcd's line.
     """
     try:
-        arguments = vars(_parser(as_etcd).parse_args(_for_argparse(sys.argv[1:] if argv is None else argv)))
+        words = sys.argv[1:] if argv is None else argv
+        arguments = vars(_parser(as_etcd).parse_args(_for_argparse(words)))
+        arguments |= _switched_off(words, arguments)
         with interruption.handled(interruption.interrupt):
             return _run(arguments | {"gather": gather})
     except ConfigError as error:
@@ -107,7 +111,7 @@ def _for_argparse(words: Sequence[str]) -> list[str]:
     `kvorum node` accepts Go's flag syntax, as etcd does; `kvorum snapshot` accepts --flag=true, as etcdutl does.
     """
     if "snapshot" in words[:1]:
-        return _with_bare_switches(words, ("--skip-hash-check", "--mark-compacted", "--new-lease-ids"))
+        return _with_bare_switches(words, _RESTORE_SWITCHES)
     if "node" in words[:1]:
         return _with_bare_switches(["node", *for_argparse(words[1:])], ("--version",))
     return list(words)
@@ -128,6 +132,13 @@ def _with_bare_switches(words: Sequence[str], switches: Sequence[str]) -> list[s
         else:
             rewritten = [earlier for earlier in rewritten if earlier != flag]
     return rewritten
+
+
+def _switched_off(words: Sequence[str], arguments: dict[str, Any]) -> dict[str, bool]:
+    """The arguments that --switch=false has turned off. To argparse they look absent, and some are on by default."""
+    named = {word.partition("=")[0] for word in words}.intersection(_RESTORE_SWITCHES)
+    names = (switch[2:].replace("-", "_") for switch in named)
+    return {name: False for name in names if name in arguments and not arguments[name]}
 
 
 def _parser(as_etcd: bool = False) -> argparse.ArgumentParser:

@@ -162,7 +162,10 @@ def restore_conflict(config: NodeConfig) -> str:
     responses = filter(None, _responses(_peer_addresses(config), config))
     response = next(response for response in responses if relation(config, response.sighting) is Relation.OWN)
     members = response.sighting.urls
-    if response.cluster_id == config.cluster_id and config.member_id in members:
+    # A restore from an archive keeps the cluster's ID whatever the list, and changes the snapshot ID's lower half.
+    is_other_restore = 0 < response.snapshot_id ^ config.snapshot_id < 1 << 32
+    has_other_list = is_other_restore and members.keys() != {member.id for member in config.members}
+    if response.cluster_id == config.cluster_id and config.member_id in members and not has_other_list:
         return ""
     return (
         f"this member was restored into cluster {config.cluster_id:x}, but its peers form cluster "

@@ -18,6 +18,7 @@ from cluster.datadir.restore import verify_archive
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.backup import encryption, past, point
+from kvorum._shared.backup.layout import Head, History, Point, Position
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.conftest import environment
@@ -25,6 +26,7 @@ from tests.kvorum._shared.backup.archived import START, Archived, State, state_o
 from tests.kvorum._shared.backup.damage import flip
 from tests.timing import HANG_SECONDS
 
+BUMP = 10**9
 SECRET = b"a value that must stay secret"
 
 
@@ -54,6 +56,9 @@ class Site:
         )
         return code, *self._capsys.readouterr()
 
+    def original_state(self, *flags: str, warning: str = "") -> State:
+        return self.restored("--keep-history", *flags, warning=warning)
+
     def restored(self, *flags: str, warning: str = "") -> State:
         code, self.printed, error = self.run(*flags)
         assert code == 0, error
@@ -70,7 +75,10 @@ class Site:
 
     def snapshot_id(self, *flags: str) -> str:
         self.restored(*flags)
-        return str(json.loads((self.data / "member.json").read_text())["snapshot_id"])
+        return self.recorded("snapshot_id")
+
+    def recorded(self, field: str) -> str:
+        return str(json.loads((self.data / "member.json").read_text())[field])
 
     def verify(self) -> verify_archive.Report:
         before = sorted(self.root.rglob("*"))
@@ -102,21 +110,57 @@ Damage = Callable[[Path], None]
 
 def test_the_flags_select_the_point(site: Site) -> None:
     states = site.original.by_revision
-    assert site.restored() == states[7]
-    assert site.restored("--to-revision=3") == states[3]
-    assert site.restored("--to-time", point.show_time(START + 5.5), warning="--to-time is 2027-01-1") == states[5]
-    bumped = site.restored("--to-revision=6", "--bump-revision=1000", "--mark-compacted")
-    assert bumped[:3] == (1007, 1007, states[6].kvs)
+    assert site.original_state() == states[7]
+    assert site.original_state("--to-revision=3") == states[3]
+    assert site.original_state("--to-time", point.show_time(START + 5.5), warning="--to-time is 2027-01-1") == states[5]
+    assert site.restored("--to-revision=6", "--bump-revision=1000")[:3] == (2000, 2000, states[6].kvs)
+
+
+def test_the_three_flags_and_the_archives_cluster_id_are_the_default(site: Site) -> None:
+    site.original.write(pb.LeaseGrantRequest(ID=5, TTL=60))
+    site.original.segments()
+    state, snapshot_id = site.restored(), site.recorded("snapshot_id")
+    assert (state.revision, state.compacted, site.recorded("cluster_id")) == (2 * BUMP, 2 * BUMP, "7")
+    assert (len(state.leases), 5 in state.leases) == (1, False)
+    flags = f"--bump-revision={BUMP}", "--mark-compacted", "--new-lease-ids"
+    assert (site.restored(*flags), site.recorded("snapshot_id")) == (state, snapshot_id)
+    assert site.restored(*flags, "--cluster-id=7") == state
+    assert site.restored("--new-lease-ids=false")[:4] == (*state[:3], site.original.by_revision[7].leases)
+
+
+def test_a_copy_keeps_the_history_under_another_id(site: Site) -> None:
+    state = site.restored("--keep-history", "--cluster-id=1")
+    assert (state, site.recorded("cluster_id")) == (site.original.by_revision[7], "1")
+    assert site.restored(*site.printed.split(" with ")[-1].split()) == state
+    assert site.restored("--bump-revision=0") == state
+
+
+def test_a_second_restore_starts_above_the_archived_timeline_of_the_first(site: Site) -> None:
+    first = site.restored().revision
+    end = Point(Position(first + 1), START + 100)
+    site.original.writer.head(History(2, 2), Head(Position(first), end))
+    for point_flag in ("--to-revision=3", "--to-point=1:7"):
+        code, printed, _ = site.run(point_flag, "--history=1")
+        assert (code, f", revision {4 * BUMP}, " in printed) == (0, True)
+
+
+def test_members_differ_unless_they_have_the_same_list(site: Site) -> None:
+    def snapshot_id(own: int, *listed: int) -> str:
+        members = ",".join(f"n{number}=http://10.0.0.{number}:2380" for number in listed)
+        url = f"--initial-advertise-peer-urls=http://10.0.0.{own}:2380"
+        return site.snapshot_id(f"--name=n{own}", url, f"--initial-cluster={members}")
+
+    assert snapshot_id(1, 1, 2) == snapshot_id(2, 2, 1) != snapshot_id(2, 1, 2, 3)
 
 
 def test_new_lease_ids_are_the_same_from_every_chain(site: Site) -> None:
     site.original.write(pb.LeaseGrantRequest(ID=5, TTL=60))
     site.original.write(pb.PutRequest(key=b"lock", lease=5))
     site.original.segments()
-    replayed, snapshot_id = site.restored("--new-lease-ids"), site.snapshot_id("--new-lease-ids")
+    replayed, snapshot_id = site.restored(), site.recorded("snapshot_id")
     site.original.snapshot()
-    assert site.restored("--new-lease-ids") == replayed != site.restored()
-    assert site.snapshot_id("--new-lease-ids") == snapshot_id != site.snapshot_id()
+    assert (site.restored(), site.recorded("snapshot_id")) == (replayed, snapshot_id)
+    assert site.snapshot_id("--new-lease-ids=false") != snapshot_id
 
 
 def test_members_differ_unless_they_have_the_same_point(site: Site) -> None:
@@ -140,7 +184,7 @@ def test_an_alarm_of_the_snapshot_does_not_come_back(site: Site) -> None:
             site.original.snapshot()
     site.original.put(b"later")
     site.original.segments()
-    assert site.restored(warning="a CORRUPT alarm was active").revision == 8
+    assert site.original_state(warning="a CORRUPT alarm was active").revision == 8
 
 
 @pytest.mark.parametrize(
@@ -154,7 +198,8 @@ def test_a_point_outside_gets_the_ranges(site: Site, flag: str) -> None:
 def test_bad_arguments_are_named(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     assert "is not a time" in site.refused(Exit.USAGE, "--to-time=soon")
     assert "is not a point" in site.refused(Exit.USAGE, "--to-point=7")
-    assert "--mark-compacted required" in site.refused(Exit.USAGE, "--bump-revision=1")
+    assert "--mark-compacted required" in site.refused(Exit.USAGE, "--mark-compacted=false")
+    assert "--keep-history cannot be used" in site.refused(Exit.USAGE, "--keep-history", "--bump-revision=1")
     (site.root / "other").write_text(encryption.generate_key()[0])
     assert "identit" in site.refused(Exit.USAGE, f"--age-identity={site.root}/other")
     assert main.main(["snapshot", "restore", str(site.key), f"--data-dir={site.data}", "--to-revision=2"]) == Exit.USAGE
@@ -169,7 +214,7 @@ def test_a_damaged_segment_is_named_and_the_last_good_point_offered(site: Site, 
     for flags in ([], ["--to-revision=7"], ["--to-time", point.show_time(START + 7)]):
         error = site.refused(Exit.DAMAGED, *flags)
         assert name in error
-    assert site.restored(*offered(error), warning=name) == site.original.by_revision[revision - 1]
+    assert site.original_state(*offered(error), warning=name) == site.original.by_revision[revision - 1]
     report = site.verify()
     assert name in report.faults[0]
     assert report.last_good is not None
@@ -190,7 +235,7 @@ def test_a_newer_snapshot_bypasses_a_damaged_segment(site: Site, damage: Damage)
 def test_an_older_snapshot_replaces_a_damaged_one(site: Site, damage: Damage) -> None:
     older, newer = site.snapshots
     damage(newer)
-    assert site.restored(warning=newer.name) == site.original.by_revision[7]
+    assert site.original_state(warning=newer.name) == site.original.by_revision[7]
     report = site.verify()
     assert (len(report.faults), report.last_hash_revision) == (1, 7)
     flip(site.segments[3])
@@ -207,10 +252,10 @@ def test_an_older_history_is_never_restored_unasked(site: Site, damage: Damage) 
     snapshot = second.snapshot()
     second.put(b"second")
     second.segments()
-    assert site.restored() == second.by_revision[2]
-    assert site.restored("--to-revision=2", "--history=2") == second.by_revision[2]
+    assert site.original_state() == second.by_revision[2]
+    assert site.original_state("--to-revision=2", "--history=2") == second.by_revision[2]
     assert "--history 1: cluster 7, revisions 1 to 7" in site.refused(Exit.USAGE, "--to-revision=2")
-    assert site.restored("--to-revision=5", warning="(history 1)") == site.original.by_revision[5]
+    assert site.original_state("--to-revision=5", warning="(history 1)") == site.original.by_revision[5]
     damage(snapshot)
     assert "is ambiguous" in site.refused(Exit.USAGE, "--to-revision=2")
     for flags in (["--to-revision=2", "--history=2"], []):

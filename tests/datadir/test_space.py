@@ -261,7 +261,7 @@ def test_an_archive_s_snapshot_need_not_fit_beside_the_store(tmp_path, monkeypat
     original.snapshot()
     with small_disk(tmp_path / "disk", mebibytes) as disk, monkeypatch.context() as patch:
         patch.setenv(wal.TEST_VARIABLE, str(SEGMENT_MIB * MIB))
-        code = main.main(["snapshot", "restore", str(original.directory), f"--data-dir={disk}/data"])
+        code = main.main(["snapshot", "restore", str(original.directory), f"--data-dir={disk}/data", "--keep-history"])
         assert (code, capfd.readouterr().err) == (0, "")
         with closing(RocksEngine(disk / "data/store")) as engine:
             assert list(engine.scan(b"k", b"l")) == list(original.keyspace.engine.scan(b"k", b"l"))

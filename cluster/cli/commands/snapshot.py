@@ -20,6 +20,7 @@ _RESTORE_SETTINGS = (
     "initial-advertise-peer-urls",
     "compatible-with",
 )
+_ARCHIVE_BUMP = int(BY_NAME["initial-backup-bump-revision"].default)
 
 
 def add(commands: Any) -> None:
@@ -35,7 +36,8 @@ def add(commands: Any) -> None:
         "restore",
         help="create a member's data directory from a snapshot or a backup archive",
         description="Create the data directory of a new member from a snapshot of kvorum or etcd (3.4 and later), "
-        "or from an archive of `kvorumctl backup run`, by default at its newest state. Restore every member of the "
+        "or from an archive of `kvorumctl backup run`, by default at its newest state. For an archive, the cluster "
+        "keeps its ID, and --bump-revision, --mark-compacted and --new-lease-ids are on. Restore every member of the "
         "new cluster from the same file or point and with the same --initial-cluster, each with "
         "its own name and peer URL, and then start them. Settings are also read from the environment and the "
         "configuration file, but a member list from those sources is rejected if the cluster's membership has "
@@ -74,21 +76,29 @@ def add(commands: Any) -> None:
         help="ignore the checksum at the end of the file (needed for member/snap/db, which has none)",
     )
     restore.add_argument(
+        "--keep-history",
+        action="store_true",
+        help="restore an archive with the revisions, history and lease IDs that it had, as for inspecting a copy; "
+        "running clients can then miss changes",
+    )
+    restore.add_argument(
         "--bump-revision",
         type=_count,
-        default=0,
         metavar="N",
-        help="add N to the latest revision, which for an archive is the highest of all its timelines (default: 0)",
+        help="add N to the latest revision, which for an archive is the highest of all its timelines, rounded up to a "
+        f"multiple of N (default: {_ARCHIVE_BUMP} for an archive, 0 for a file)",
     )
     restore.add_argument(
         "--mark-compacted",
         action="store_true",
-        help="mark all earlier revisions as compacted, so that watchers have to list again; must be used together "
-        "with --bump-revision",
+        default=None,
+        help="mark all earlier revisions as compacted, so that watchers have to list again; for a file, it must be "
+        "used together with --bump-revision",
     )
     restore.add_argument(
         "--new-lease-ids",
         action="store_true",
+        default=None,
         help="give every lease a new ID, so that its former holder cannot renew it and its keys expire after one TTL",
     )
     restore.add_argument(
@@ -96,8 +106,8 @@ def add(commands: Any) -> None:
         type=_cluster_id,
         default=0,
         metavar="HEX",
-        help="give the new cluster the ID of the one that it replaces, so that running clients and backup agents "
-        "accept it; the same on all members (default: derived from --initial-cluster and its token)",
+        help="the new cluster's ID, the same on all members; running clients accept only that of the cluster that it "
+        "replaces (default: the archive's, or for a file derived from --initial-cluster and its token)",
     )
     restore.add_argument(
         "--initial-memory-map-size",
@@ -155,9 +165,12 @@ def _restore(arguments: dict[str, Any]) -> int:
         log.warn("--initial-memory-map-size has no effect: it tunes etcd's storage engine")
     settings = gathered_settings(arguments)
     given = arguments | {"inherits_members": inherits_members(settings, given_settings(arguments))}
-    options = restore.Options(**{name: given[name] for name in restore.Options._fields if name in given})
     source = arguments["file"]
-    if is_bucket(source) or os.path.isdir(source):
+    is_archive = is_bucket(source) or os.path.isdir(source)
+    bump = _bump(arguments)
+    defaults = restore.Options().with_bump(bump if is_archive else 0)
+    options = defaults._replace(**{name: given[name] for name in defaults._fields if given.get(name) is not None})
+    if is_archive:
         from cluster.datadir.restore import from_archive
 
         flags = from_archive.PointFlags(*(arguments[name] for name in from_archive.PointFlags._fields))
@@ -166,6 +179,15 @@ def _restore(arguments: dict[str, Any]) -> int:
         if arguments[name] is not None and os.path.exists(source):
             raise ConfigError(f"--{name.replace('_', '-')} needs a backup archive, but {source} is a file")
     return restore.main(settings, source, options)
+
+
+def _bump(arguments: dict[str, Any]) -> int:
+    """How far the restore of an archive raises the revision. Raises ConfigError if the flags contradict each other."""
+    if not arguments["keep_history"]:
+        return _ARCHIVE_BUMP if arguments["bump_revision"] is None else int(arguments["bump_revision"])
+    if arguments["bump_revision"] or arguments["mark_compacted"]:
+        raise ConfigError("--keep-history cannot be used with --bump-revision or --mark-compacted")
+    return 0
 
 
 def _verify(arguments: dict[str, Any]) -> int:

@@ -5,13 +5,7 @@ cluster is running, the process also exits with 0, and leaves the data directory
 
 All members must restore the same *point*, or state of the backup, but cannot tell each other their choice. A file or
 a given point is the same for all. The newest state of an archive is the same only if no agent writes to it, so such an
-archive is refused. The *bump* (--initial-backup-bump-revision) is added to a *base*, the archive's highest revision.
-An agent would move that too, so the base is rounded up to a multiple of the bump.
-
-Members that differ nevertheless ignore each other, because their `snapshot_id` differs.
-
-A cluster from an archive keeps the ID that the archive records, because running clients and backup agents refuse
-another one. The derived ID would differ for every cluster that has grown since its first start.
+archive is refused. Members that differ nevertheless ignore each other, because their `snapshot_id` differs.
 """
 
 from __future__ import annotations
@@ -54,7 +48,6 @@ def restore_or_join(config: NodeConfig) -> None:
     target_dirs.discard_interrupted(config)
     data_dir.inspect(config)  # a directory that only looks empty gets the same error as without the setting
     source = config.initial_backup
-    bump = config.initial_backup_bump_revision
     running = join.running_cluster(config)
     # A node that cannot join goes on: only a member can record that its cluster runs
     # (cluster/replica/identity/lookout.py).
@@ -62,7 +55,7 @@ def restore_or_join(config: NodeConfig) -> None:
         log.info(f"{source} is not restored: a member in --initial-cluster runs a cluster, which this one joins")
         return
     log.info(f"restoring {source}. The member starts when this is done")
-    options = Options(bump_revision=bump, mark_compacted=bump > 0, new_lease_ids=bump > 0, is_automatic=True)
+    options = Options(is_automatic=True).with_bump(config.initial_backup_bump_revision)
     if "://" in source or os.path.isdir(source):
         summary = _restore_archive(config, options)
     elif config.initial_backup_point and os.path.exists(source):
@@ -136,19 +129,9 @@ def _ends(archive: Archive) -> list[Point]:
 
 
 def _restore_reading(config: NodeConfig, options: Options, base: int | None, reading: Reading) -> str:
-    """Restore the point that `reading` leads to, with the archive's cluster ID, and return a summary.
-
-    Unless `base` is given, the revision bump is added to the archive's highest revision, rounded up to a multiple of
-    the bump, so that all members arrive at the same revision.
-    """
-    bump = options.bump_revision
-    if not bump:
-        base = None
-    elif base is None:
-        base = -(-reading.catalogue.highest_revision // bump) * bump
-    config = config._replace(cluster_id=reading.chain.snapshot.cluster_id)
-    found, exact = from_archive.restore_reading(config, options, base, reading)
-    return f"{from_snapshot.summary(found)}, from point {exact} of {point.show_time(reading.time)}"
+    """Restore the point that `reading` leads to, and return a summary."""
+    summary, exact = from_archive.restore_reading(config, options, base, reading)
+    return f"{summary}, from point {exact} of {point.show_time(reading.time)}"
 
 
 def main(argv: list[str]) -> int:

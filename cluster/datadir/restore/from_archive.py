@@ -11,8 +11,12 @@ point is known only after the changes have been read, so `snapshot_id` is set la
 the flags, but not the chain, because all chains lead to the same data. Members that were restored to different points,
 for example while an agent was still writing, therefore ignore each other.
 
-A bump is added to the highest revision in the archive, because clients may have seen any of them. That revision grows
-while an agent writes, so the point that is printed for the other members includes it.
+A bump is added to a *base*, the highest revision of all histories, because clients may have seen any of them. That
+revision grows while an agent writes. So it is rounded up to a multiple of the bump, which lets members agree that
+cannot tell each other their base (first_start.py), and the point that is printed for the other members includes it.
+
+The cluster keeps the ID that the archive records, because running clients and backup agents refuse another one. Members
+of the former cluster have another `snapshot_id`, and so are ignored.
 
 The store has no alarms. An archive does not record when those of its snapshot were cleared, and the new cluster raises
 them again if their cause remains.
@@ -73,7 +77,7 @@ def main(
         raise ConfigError(str(error)) from error
     base = exact.bump_base if exact else None
     if base is not None and not options.bump_revision:
-        raise ConfigError(f"the point {exact} is from a restore with --bump-revision: give the same flags here")
+        raise ConfigError(f"the point {exact} is from a restore that raised the revision: give the same flags here")
     if time is not None:
         times.announce("--to-time", time)
     return restore.run(settings, location, options, partial(_restore, location, identities, target, base, options))
@@ -108,24 +112,24 @@ def opened(location: str, identities: Sequence[str]) -> Iterator[Archive]:
 
 
 def _restore_from(config: NodeConfig, options: Options, base: int | None, reading: Reading) -> str:
-    found, exact = restore_reading(config, options, base, reading)
+    summary, exact = restore_reading(config, options, base, reading)
+    flags = f"--to-point {exact}" if options.bump_revision else f"--keep-history --to-point {exact}"
     history = choice.name(reading.catalogue, reading.chain.snapshot.history)
     return (
-        f"{restore.summary(found)}\nRestored revision {exact.revision} of {point.show_time(reading.time)}, from "
+        f"{summary}\nRestored revision {exact.revision} of {point.show_time(reading.time)}, from "
         f"history {history} of cluster {reading.chain.snapshot.cluster_id:x}. "
-        f"Restore the other members with --to-point {exact}"
+        f"Restore the other members with {flags}"
     )
 
 
-def restore_reading(
-    config: NodeConfig, options: Options, base: int | None, reading: Reading
-) -> tuple[from_snapshot.Found, ExactPoint]:
+def restore_reading(config: NodeConfig, options: Options, base: int | None, reading: Reading) -> tuple[str, ExactPoint]:
     """Check the disk space, and fill the data directory with the state at the point that `reading` leads to.
 
-    Returns a description of the restored store, and the exact point with which to restore the other members. `base` is
-    the revision to which --bump-revision is added, by default the highest in the archive.
+    Returns a summary of the restored member, and the exact point with which to restore the other members. `base` is
+    the revision to which the bump is added, or None to take it from the archive.
     """
-
+    listed_id = config.cluster_id  # derived from the member list, unless --cluster-id is given
+    config = config._replace(cluster_id=options.cluster_id or reading.chain.snapshot.cluster_id)
     space = Space(config, is_manual=not options.is_automatic)
     size = reading.chain.snapshot.size
     space.expect_download(size)
@@ -161,16 +165,23 @@ def restore_reading(
         if options.new_lease_ids:
             restore.replace_lease_ids(config, checksum)
         space.confirm()
-        data_dir.begin_restored(config, layout.restored_id(history, int.from_bytes(checksum[:8], "big")))
+        # Members with different lists must ignore each other, and the archive's cluster ID does not tell them apart.
+        snapshot_id = int.from_bytes(checksum[:8], "big") ^ listed_id ^ config.cluster_id
+        data_dir.begin_restored(config, layout.restored_id(history, snapshot_id))
         restore.create_log(config)
-    return found, reading.point._replace(bump_base=base)
+    return restore.member_summary(config, found), reading.point._replace(bump_base=base)
 
 
 def _bump_base(highest: int, given: int | None, bump: int) -> int | None:
-    """The revision to which `bump` is added: `given`, which another member's restore has used. If that is None, it is
-    the archive's `highest`, or None without a bump. Warns if the archive has already reached the bumped revision."""
+    """The revision to which `bump` is added, or None without a bump.
+
+    It is `given`, which another member's restore has used, or else the archive's `highest`, rounded up to a multiple of
+    the bump. Warns if the archive has already reached the bumped revision.
+    """
+    if not bump:
+        return None
     if given is None:
-        return highest if bump else None
+        return -(-highest // bump) * bump
     if highest >= given + bump:
         _warn(
             f"the archive has reached revision {highest}, and this member starts at {given + bump}. That is right only "

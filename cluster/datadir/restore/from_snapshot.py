@@ -58,9 +58,15 @@ class Options(NamedTuple):
     """Whether the members come from the node's configuration file or environment, because the command line has no
     --initial-cluster. That list may be outdated (initial_members.py)."""
     cluster_id: int = 0
+    """The new cluster's ID. 0 means the one that an archive records, and for a file one derived from the members."""
     new_lease_ids: bool = False
     is_automatic: bool = False
     """Whether a node is restoring its --initial-backup (first_start.py), rather than an operator."""
+
+    def with_bump(self, bump: int) -> Options:
+        """These options with all that makes clients notice a restore: the revision rises by `bump`, the history is
+        compacted, and the leases get new IDs. A `bump` of 0 turns all three off."""
+        return self._replace(bump_revision=bump, mark_compacted=bump > 0, new_lease_ids=bump > 0)
 
 
 class Refused(Exception):
@@ -82,7 +88,7 @@ def main(settings: Mapping[str, str], snapshot: str, options: Options) -> int:
 
 def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Callable[[NodeConfig], str]) -> int:
     """Run a restore from any source, and print its summary or its error. `create` fills the data directory and returns
-    the summary. Returns the exit code. Raises ConfigError for invalid settings."""
+    the summary, which names the member. Returns the exit code. Raises ConfigError for invalid settings."""
     advertised = {} if settings.get("listen-peer-urls") else {"initial-advertise-peer-urls": _PEER_URL}
     config = node.resolve(advertised | places.for_restore(settings))
     config = config._replace(cluster_id=options.cluster_id or config.cluster_id)
@@ -93,8 +99,12 @@ def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Ca
         code, cause = explain(error, snapshot, config)
         print(f"kvorum: {cause}", file=sys.stderr)
         return code
-    print(f"{config.data_dir}: member {config.member_id:x} of cluster {config.cluster_id:x}, {created}")
+    print(f"{config.data_dir}: {created}")
     return 0
+
+
+def member_summary(config: NodeConfig, found: restore.Found) -> str:
+    return f"member {config.member_id:x} of cluster {config.cluster_id:x}, {summary(found)}"
 
 
 def summary(found: restore.Found) -> str:
@@ -145,7 +155,7 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
                 replace_lease_ids(config, checksum)
             space.confirm()
             create_log(config)
-    return summary(found)
+    return member_summary(config, found)
 
 
 def lease_salt(config: NodeConfig, options: Options) -> bytes:

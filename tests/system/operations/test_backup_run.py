@@ -177,5 +177,5 @@ def test_a_cluster_that_is_restored_elsewhere_continues_the_archive(tmp_path: Pa
     with restored, kvorum.client(restored.endpoint(0)) as client, agent(restored.endpoint(0), archive):
         await_backup(archive, put(client), generation=2)
     old, new = Archive(open_store(str(archive))).catalogue().chains
-    assert (old.end.revision, new.end.revision) == (14, 8)
-    assert old.snapshot.cluster_id != new.snapshot.cluster_id
+    assert (old.end.revision, new.end.revision) == (14, 2 * 10**9 + 3)
+    assert old.snapshot.cluster_id == new.snapshot.cluster_id

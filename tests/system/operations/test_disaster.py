@@ -161,7 +161,7 @@ def restore(site: Site, keeps_lease_ids: bool) -> int:
         shutil.copy(site.key, machine.root / "etc/kvorum")
     revision = 0
     for every, written in manual.steps("Restore from an archive"):
-        command = written.replace(" --new-lease-ids", "") if keeps_lease_ids else written
+        command = f"{written} --new-lease-ids=false" if keeps_lease_ids and "snapshot restore" in written else written
         with pytest.MonkeyPatch.context() as patch:
             patch.delenv("KVORUMCTL_ENDPOINTS")  # it conflicts with --endpoints
             printed = site.run(command)
@@ -247,7 +247,7 @@ def test_a_mistake_is_undone_and_a_lost_cluster_restored(
         scratch = tmp_path / "earlier"
         site.run(
             f"kvorum snapshot restore {BUCKET} --age-identity {site.key} --data-dir {scratch} "
-            f"--to-revision {hashed.hash_revision}"
+            f"--keep-history --to-revision {hashed.hash_revision}"
         )
         with contextlib.closing(RocksEngine(scratch / "store")) as engine:
             state = state_of(Keyspace(engine))

@@ -41,6 +41,7 @@ def restore(source: Path, backup: Path, cluster: Cluster, node: int) -> None:
     names = ("--name=", "--data-dir=", "--initial-cluster=", "--initial-cluster-token=", "--initial-advertise-peer")
     own = [flag for flag in local.arguments(cluster.places, cluster.places[node], {}) if flag.startswith(names)]
     command = [*trees.python(source), "-m", "cluster.cli.main", "snapshot", "restore", str(backup), *own]
+    command += ["--bump-revision=0", "--cluster-id=1"]  # the releases have different defaults
     subprocess.run(command, env=environment(), check=True, timeout=HANG_SECONDS)
 
 

@@ -191,7 +191,7 @@ def test_a_bump_starts_above_every_revision_and_the_point_pins_it(tmp_path, rest
     reaches(601)
     _, text, same = restore(*pinned, *bump)
     assert (same, ", revision 600, " in text, "omit :500" in text) == (id, True, True)
-    assert "give the same flags" in restore(*pinned)[1]
+    assert "give the same flags" in restore(*pinned, "--keep-history")[1]
     assert "below its revision" in restore("--to-point=1:3:0:2", *bump)[1]
 
 
