@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 from cluster.datadir import files, wrong_path
 from cluster.runtime.exits import Exit
+from kvorum._shared.cli import progress
 from kvorum._shared.filesystem import is_dir
 from native.segments import Dumped, other_format
 from storage import formats
@@ -36,10 +38,11 @@ def main(act: str, directory: str) -> int:
     is_empty = True
     try:
         lines = _verify(path) if act == "verify" else _dump(path)
-        for line, ok in lines:
-            print(line)
-            sound = sound and ok
-            is_empty = False
+        with progress.task("Verifying the log") if act == "verify" else nullcontext():
+            for line, ok in lines:
+                print(line)
+                sound = sound and ok
+                is_empty = False
     except BrokenPipeError:
         raise
     except OSError as error:

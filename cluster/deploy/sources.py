@@ -18,13 +18,14 @@ import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from typing import IO
 
 from cluster.datadir.restore import store_size
 from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import Source
 from cluster.deploy.steps import Refusal
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.backup import choice, encryption, past, point, snapshot_file
+from kvorum._shared.backup import choice, encryption, past, point, snapshot_file, unpacking
 from kvorum._shared.backup.archive import Archive, ArchiveError, Catalogue
 from kvorum._shared.backup.objects import StoreError
 from kvorum._shared.backup.point import ExactPoint, Reading, Target
@@ -48,7 +49,7 @@ def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Not
       now: the time from which a relative moment is counted.
     """
     # An archive directory on a host is fetched as a tar file.
-    if backup.host and tarfile.is_tarfile(path) and not _is_snapshot(path):
+    if backup.host and _is_tar(path):
         path = _unpacked(path)
     if not backup.is_bucket and not os.path.isdir(path):
         return of_snapshot(backup, path)
@@ -70,9 +71,12 @@ def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Not
         raise Refusal(f"cannot restore {backup}: {text}") from error
 
 
-def _is_snapshot(path: str) -> bool:
+def _is_tar(path: str) -> bool:
+    """Whether the file is an uncompressed tar file. tarfile alone can take a snapshot for one."""
     with open(path, "rb") as file, contextlib.suppress(Damaged):
         snapshot_file.database(file.fileno())
+        return False
+    with contextlib.suppress(tarfile.TarError), tarfile.open(path, "r:"):
         return True
     return False
 
@@ -87,12 +91,22 @@ def _unpacked(path: str) -> str:
     return directory
 
 
+@contextlib.contextmanager
+def _opened(backup: Backup, path: str) -> Iterator[IO[bytes]]:
+    """Open a snapshot that may be compressed. Raises Refusal and OSError."""
+    try:
+        with unpacking.opened(path) as file:
+            yield file
+    except unpacking.CannotUnpack as error:
+        raise Refusal(f"cannot restore {backup}: {error}") from error
+
+
 def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Source:
     """Verify and describe the snapshot file at `path`. Raises Refusal and OSError.
 
     Without `counts_keys`, the result has neither the number of keys nor the disk space that a restore needs.
     """
-    with open(path, "rb") as file:
+    with _opened(backup, path) as file:
         if backup.moment or backup.history:
             raise Refusal(f"{backup.location} is a snapshot, which has one moment: AT and HISTORY are for archives")
         try:
@@ -102,7 +116,8 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
             revision_keys = [leaf[-1][0] for leaf in database.leaves(b"key") if leaf][-1:]
             meta = dict(database.entries(b"meta"))
             keys = past.keys_in(database) if counts_keys else None
-            meter = _Meter()
+            is_compressed = not os.path.samestat(os.fstat(file.fileno()), os.stat(path))
+            meter = _Meter(os.path.getsize(path) if is_compressed else 0)
             if counts_keys:
                 meter.add(database)
             etcd_members = _etcd_members(database)
@@ -112,8 +127,8 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
         revision_keys += [meta.get(name, b"") for name in (b"scheduledCompactRev", b"finishedCompactRev")]
         revision = max(1, *(int.from_bytes(key[:8], "big") for key in revision_keys))
         has_checksum = bool(snapshot_file.stored_checksum(file.fileno()))
-        file.seek(0)
-        checksum = hashlib.file_digest(file, "sha256").hexdigest()
+    with open(path, "rb") as given:
+        checksum = hashlib.file_digest(given, "sha256").hexdigest()
     if backup.checksum not in ("", checksum):
         raise Refusal(
             f"{backup} is not the snapshot that AT names: its SHA-256 is {checksum}. Give RESTORE the place of that "

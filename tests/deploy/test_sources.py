@@ -1,5 +1,6 @@
 """What AT names in real archives and snapshots."""
 
+import gzip
 import hashlib
 import shutil
 from dataclasses import replace
@@ -61,3 +62,17 @@ def test_an_archive_without_a_snapshot_offers_no_point(tmp_path):
     shutil.rmtree(archived.directory / "snapshots")
     offered = sources.newest_in(Backup(str(archived.directory)), pytest.fail)
     assert (offered.point, offered.highest) == ("", archived.keyspace.revision)
+
+
+def test_a_compressed_snapshot_on_a_host_is_named_by_its_own_checksum(tmp_path):
+    archived, plain, packed = Archived(tmp_path / "archive"), tmp_path / "a.db", tmp_path / "a.gz"
+    archived.put(b"a")
+    plain.write_bytes(b"".join(map(bytes, export.snapshot(archived.keyspace)[1])))
+    packed.write_bytes(gzip.compress(plain.read_bytes()))
+    expected, found = (inspect(Backup(str(file), host="h1")) for file in (plain, packed))
+    assert (found.keys, found.revision, found.has_checksum) == (1, 2, True)
+    assert found.checksum == hashlib.sha256(packed.read_bytes()).hexdigest()
+    assert found.footprint == expected.footprint + packed.stat().st_size
+    packed.write_bytes(packed.read_bytes()[:-9])
+    with pytest.raises(Refusal, match="is cut off"):
+        inspect(Backup(str(packed), host="h1"))

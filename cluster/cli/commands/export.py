@@ -35,6 +35,7 @@ def add(commands: Any) -> None:
 
 def _run(arguments: dict[str, object]) -> int:
     from cluster.cli import export, export_whole_log, salvage
+    from kvorum._shared.cli import progress
 
     if arguments["salvage"]:
         run = salvage.main
@@ -42,4 +43,5 @@ def _run(arguments: dict[str, object]) -> int:
         run = export_whole_log.main
     else:
         run = export.main
-    return run(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"] or ""))
+    with progress.task("Salvaging the data" if arguments["salvage"] else "Reading the member's data"):
+        return run(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"] or ""))

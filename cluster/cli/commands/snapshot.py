@@ -47,8 +47,8 @@ def add(commands: Any) -> None:
     restore.add_argument(
         "file",
         metavar="SOURCE",
-        help="a snapshot file, member/snap/db from an etcd data directory, or an archive: a directory or "
-        "s3://BUCKET/PREFIX",
+        help="a snapshot file, also as .gz or .zip, member/snap/db from an etcd data directory, or an archive: a "
+        "directory or s3://BUCKET/PREFIX",
     )
     points = restore.add_mutually_exclusive_group()
     points.add_argument("--to-revision", type=_count, metavar="N", help="restore an archive as it was at revision N")

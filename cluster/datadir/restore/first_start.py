@@ -33,7 +33,7 @@ from kvorum._shared.backup import point
 from kvorum._shared.backup.archive import Archive
 from kvorum._shared.backup.layout import Point
 from kvorum._shared.backup.point import ExactPoint, Reading, Target
-from kvorum._shared.cli import times
+from kvorum._shared.cli import progress, times
 
 QUIET_SECONDS = 12.0
 """How long an archive must stay unchanged to show that no agent writes to it. An agent records its progress every 5
@@ -138,7 +138,8 @@ def main(argv: list[str]) -> int:
     """Run the restore process with the arguments (NODE_JSON). Returns the exit code."""
     config = enter(argv, "restore")
     try:
-        restore_or_join(config)
+        with progress.logged(log.info), progress.task("Creating the member"):
+            restore_or_join(config)
     except from_snapshot.ERRORS as error:
         code, cause = from_snapshot.explain(error, config.initial_backup, config)
         log.final_error(f"cannot start from --initial-backup {config.initial_backup}: {cause}")

@@ -4,11 +4,11 @@
                      a new log       ──▶ DATA-DIR/wal, or WAL-DIR
                      member.json     ──▶ DATA-DIR, last (cluster/datadir/restore/target_dirs.py)
 
-All members are restored from the same file. They form a new cluster: their ids follow from the settings, as for members
-that start empty. Their Raft logs are empty, and begin after the placeholder entry that represents the snapshot
-(storage.log.entry.RESTORED). So, like every member with an empty log, each must be admitted by its peers before it
-participates in Raft (cluster/replica/identity/decision.py). A member that is restored again after the cluster has
-started is refused.
+All members are restored from the same file, which may be compressed. They form a new cluster: their ids follow from the
+settings, as for members that start empty. Their Raft logs are empty, and begin after the placeholder entry that
+represents the snapshot (storage.log.entry.RESTORED). So, like every member with an empty log, each must be admitted by
+its peers before it participates in Raft (cluster/replica/identity/decision.py). A member that is restored again after
+the cluster has started is refused.
 
 Why all members have the same data: member.json contains `snapshot_id`, a checksum of the database and of the flags that
 change the result. It is part of the id in every frame between members, so a member ignores the frames of one that was
@@ -33,10 +33,11 @@ from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.etcd import etcd_data, etcd_files
 from cluster.datadir.restore import target_dirs
 from cluster.datadir.restore.initial_members import stale_members
-from cluster.datadir.restore.space import Shortage, Space
+from cluster.datadir.restore.space import Shortage, Space, unpacked
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from kvorum._shared.backup import snapshot_file
+from kvorum._shared.backup.unpacking import CannotUnpack
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.cli import progress
 from storage.engine.rocks import RocksEngine
@@ -77,7 +78,7 @@ class Refused(Exception):
         self.code = code
 
 
-ERRORS = (Refused, UnusableDataDir, target_dirs.Occupied, etcd_files.Refused, Shortage, Damaged, OSError)
+ERRORS = (Refused, UnusableDataDir, target_dirs.Occupied, etcd_files.Refused, Shortage, Damaged, CannotUnpack, OSError)
 """The exceptions that a restore can raise. `explain` turns each into an exit code and a message."""
 
 
@@ -93,8 +94,9 @@ def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Ca
     config = node.resolve(advertised | places.for_restore(settings))
     config = config._replace(cluster_id=options.cluster_id or config.cluster_id)
     try:
-        _check(config, options)
-        created = create(config)
+        with progress.task("Creating the member"):
+            _check(config, options)
+            created = create(config)
     except ERRORS as error:
         code, cause = explain(error, snapshot, config)
         print(f"kvorum: {cause}", file=sys.stderr)
@@ -119,6 +121,8 @@ def explain(error: Exception, snapshot: str, config: NodeConfig) -> tuple[Exit, 
         return Exit.NO_SPACE, str(error)
     if isinstance(error, Damaged):
         return Exit.DAMAGED, f"{snapshot} is damaged: {error}"
+    if isinstance(error, CannotUnpack):
+        return Exit.DAMAGED, str(error)
     if isinstance(error, FileNotFoundError | IsADirectoryError):
         return Exit.USAGE, f"cannot open {error.filename}: {error.strerror}"
     if isinstance(error, OSError):
@@ -137,7 +141,7 @@ def _check(config: NodeConfig, options: Options) -> None:
 
 def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
     """Fill the data directory from a snapshot file. Returns a summary. Raises one of ERRORS."""
-    with open(snapshot, "rb") as file, etcd_data.checked_source(Path(snapshot), config.wal_dir):
+    with unpacked(config, Path(snapshot)) as file, etcd_data.checked_source(Path(snapshot), config.wal_dir):
         digest = _checksum(file.fileno(), options)
         database = snapshot_file.database(file.fileno())
         check_members(config, database, options)
@@ -147,13 +151,14 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
             variant = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
         checksum = hashlib.sha256(digest + variant.encode() + lease_salt(config, options)).digest()
         snapshot_id = int.from_bytes(checksum[:8], "big")
-        space = Space(config, is_manual=not options.is_automatic)
+        space = Space(config, is_manual=not options.is_automatic, source=file)
         space.expect(database)
         with space.explained(), target_dirs.restoring(config, snapshot_id, is_automatic=options.is_automatic):
             found = fill(Path(config.store_dir), database, options, saves_space=space.is_tight())
             if options.new_lease_ids:
                 replace_lease_ids(config, checksum)
             space.confirm()
+            file.close()  # the WAL may need the space of an unpacked copy
             create_log(config)
     return member_summary(config, found)
 
@@ -167,7 +172,7 @@ def lease_salt(config: NodeConfig, options: Options) -> bytes:
 def replace_lease_ids(config: NodeConfig, checksum: bytes) -> None:
     """Give all leases in the restored store new IDs, derived from `checksum`. Call this inside `target_dirs.restoring`,
     so that no node starts on what a crash leaves."""
-    with closing(RocksEngine(Path(config.store_dir))) as engine:
+    with progress.task("Replacing the lease IDs"), closing(RocksEngine(Path(config.store_dir))) as engine:
         lease_ids.replace_all(engine, checksum)
         engine.flush()
 
@@ -236,7 +241,8 @@ def fill(
                 with_alarms=with_alarms,
                 progress=lambda changes: show(database.walked, 1, f"{changes} changes"),
             )
-        engine.flush()
+        with progress.task("Flushing the store"):
+            engine.flush()
     finally:
         engine.close()
     return found

@@ -2,7 +2,8 @@
 
     the store's disk    the store + the space to rewrite it + the reserve           (storage/sizes/disk.py)
     the WAL's disk      two segments + the reserve, which counts once if the two are the same disk
-    meanwhile           the store + a compaction's output; the copy of an archive's snapshot shrinks as they grow
+    meanwhile           the store + a compaction's output; the copy of an archive's snapshot shrinks as they grow,
+                        and the unpacked copy of a compressed snapshot stays until the store is built
 
 The store's size depends on how often keys repeat and on how well values compress, so the snapshot only gives bounds,
 which are estimated from samples. A restore is refused before its first write if the lower bound does not fit. It is
@@ -17,15 +18,17 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import IO
 
 from cluster.config.node import NodeConfig
 from cluster.datadir.etcd import etcd_files
 from cluster.datadir.restore.store_size import Bounds, StoreSize, estimate
 from cluster.runtime import log
-from kvorum._shared.backup import snapshot_file
+from kvorum._shared.backup import snapshot_file, unpacking
 from kvorum._shared.bbolt import Damaged, Database
+from kvorum._shared.cli import progress
 from kvorum._shared.filesystem import exists, free_bytes, is_file
 from storage.log.wal import node_segment_bytes
 from storage.migrations.detection import segments
@@ -52,15 +55,18 @@ class Space:
     With `is_manual`, an operator runs the restore, and can still free space or move the result before a node starts. So
     there is only a warning if the store fits, but leaves too little space to accept writes. That leniency does not
     apply if the directory has etcd's files: the member then replaces etcd in place, and must be able to serve.
+
+    `source` is the snapshot from `unpacked`. It must stay open until `confirm` has returned.
     """
 
-    def __init__(self, config: NodeConfig, *, is_manual: bool = False) -> None:
+    def __init__(self, config: NodeConfig, *, is_manual: bool = False, source: IO[bytes] | None = None) -> None:
         self._store = Path(config.store_dir)
         self._wal = Path(config.wal_dir)
         self._shown = self._store if os.path.ismount(self._store.resolve()) else Path(config.data_dir)
         self._shares_disk = _device(self._store) == _device(self._wal)
         self._sizes = disk_sizes(self._store)
         self._needs_writes = not is_manual or bool(etcd_files.entries(Path(config.data_dir)))
+        self._unpacked_bytes = 0 if source is None else _unnamed_bytes(source, _device(self._store))
         self._free = self._measure_free()
         self._upper = StoreSize(0, 0)
 
@@ -120,7 +126,7 @@ class Space:
             self._require_wal()
 
     def _require(self, store: StoreSize) -> None:
-        fits_meanwhile = self._free >= store.file_bytes
+        fits_meanwhile = self._free >= store.file_bytes + self._unpacked_bytes
         lacks_writes = self._needs_writes and self._free < self._for_writes(store, self._sizes)
         if self._sizes.total_bytes and (lacks_writes or not fits_meanwhile):
             raise Shortage(f"{self._shortage()}, and try again")
@@ -145,7 +151,7 @@ class Space:
 
     def _advised(self, store: StoreSize, sizes: DiskSizes) -> int:
         """The space to ask the operator for: enough both to build the store and to accept writes, with a margin."""
-        meanwhile = store.file_bytes + min(store.table_bytes, COMPACTION_BYTES)
+        meanwhile = store.file_bytes + min(store.table_bytes, COMPACTION_BYTES) + self._unpacked_bytes
         return max(meanwhile, self._for_writes(store, sizes)) + sizes.margin_bytes
 
     def _shortage(self) -> str:
@@ -155,25 +161,42 @@ class Space:
         else:  # an archive's changes, or another program, have taken the space
             amount = "more"
         parts = "the store, the WAL and the reserves" if self._shares_disk else "the store and the reserves"
+        if self._unpacked_bytes:
+            parts = f"the unpacked snapshot (unless TMPDIR names another disk), {parts}"
         return _refusal(self._shown, self._free, amount, parts)
 
     def _measure_free(self) -> int:
         """The free space on the store's disk, counting the files that this member already has there as free."""
-        own = _allocated(self._store.glob("*"))
+        own = _allocated(self._store.glob("*")) + self._unpacked_bytes
         if self._shares_disk:
             own += _allocated(_wal_files(self._wal))
         return _free(self._store) + own
+
+
+@contextmanager
+def unpacked(config: NodeConfig, snapshot: Path) -> Iterator[IO[bytes]]:
+    """Open a snapshot file. A compressed one is unpacked into $TMPDIR if that is set, and otherwise onto the data
+    directory's disk, because /tmp is often small. Raises Shortage, CannotUnpack and OSError."""
+    directory = Path(os.environ.get("TMPDIR") or _existing(Path(config.data_dir)))
+    with ExitStack() as stack:
+        try:
+            file = stack.enter_context(unpacking.opened(snapshot, directory, progress.bar))
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            raise Shortage(f"{error.strerror}, or set TMPDIR to a directory on another disk") from error
+        yield file
 
 
 def forecast(config: NodeConfig, snapshot: Path) -> str:
     """The error message if a start would refuse to restore this snapshot for lack of space, before it writes anything.
     Otherwise, and if the snapshot cannot be read, ""."""
     try:
-        with open(snapshot, "rb") as file:
-            Space(config).expect(snapshot_file.database(file.fileno()))
+        with unpacked(config, snapshot) as file:
+            Space(config, source=file).expect(snapshot_file.database(file.fileno()))
     except Shortage as shortage:
         return str(shortage)
-    except Damaged, OSError:
+    except Damaged, unpacking.CannotUnpack, OSError:
         return ""
     return ""
 
@@ -206,6 +229,12 @@ def _wal_files(directory: Path) -> list[Path]:
 
 def _allocated(paths: Iterable[Path]) -> int:
     return sum(path.stat().st_blocks * 512 for path in paths if is_file(path))
+
+
+def _unnamed_bytes(file: IO[bytes], device: int) -> int:
+    """The space that closing `file` frees on `device`."""
+    status = os.fstat(file.fileno())
+    return status.st_blocks * 512 if status.st_dev == device and not status.st_nlink else 0
 
 
 def _existing(path: Path) -> Path:

@@ -39,6 +39,7 @@ from kvorum._shared.backup.archive import (
 from kvorum._shared.backup.layout import Point, Segment
 from kvorum._shared.backup.point import Reading, Target
 from kvorum._shared.bbolt import Damaged
+from kvorum._shared.cli import progress
 from storage.snapshot.replay import Replay
 
 HASHES_MAX = 8
@@ -74,7 +75,7 @@ class _WrongHash(Exception):
 def main(location: str, identities: Sequence[str], directory: str | None) -> int:
     """Verify the archive, with temporary stores in `directory`, and print the report. Returns the exit code."""
     try:
-        with from_archive.opened(location, identities) as archive:
+        with progress.task("Verifying the archive"), from_archive.opened(location, identities) as archive:
             report = verify(archive, directory)
     except Refused as refused:
         print(f"kvorum: {refused}", file=sys.stderr)
@@ -112,7 +113,8 @@ def _verify(archive: Archive, catalogue: Catalogue, directory: str | None) -> Re
             # Replay only up to the next newer snapshot that has proved usable.
             last = chain.end if following is None else min(chain.end, following)
             faults_before = len(report.faults)
-            good = _restore(archive, chain, last, directory, report)
+            with progress.task(f"Snapshot {report.snapshots + 1} of {len(catalogue.chains)}"):
+                good = _restore(archive, chain, last, directory, report)
             if report.faults[faults_before:] and archive.has_expired(chain.snapshot):
                 del report.faults[faults_before:]
                 continue
@@ -142,11 +144,12 @@ def _check_segments(archive: Archive, chains: list[Chain], report: Report) -> No
         return ""
 
     segments = (segment for segment, _ in archive.listed(oldest.snapshot.history, oldest.snapshot.point.position))
-    with ThreadPoolExecutor(READ_AHEAD_SEGMENTS) as pool:
+    with ThreadPoolExecutor(READ_AHEAD_SEGMENTS) as pool, progress.task("Reading the changes") as show:
         while some := list(islice(segments, 100)):
             report.segments += len(some)
             for text in filter(None, pool.map(damage_of, some)):
                 report.fault(text)
+            show(0, 0, f"{report.segments} segments")
 
 
 def _restore(archive: Archive, chain: Chain, last: Point, directory: str | None, report: Report) -> Point | None:
