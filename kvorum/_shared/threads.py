@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 
 
 def parallel_map[T, R](function: Callable[[T], R], items: Collection[T]) -> list[R]:
@@ -20,3 +20,11 @@ def parallel_map[T, R](function: Callable[[T], R], items: Collection[T]) -> list
         raise
     finally:
         pool.shutdown(wait=waits)
+
+
+def in_background[T, R](function: Callable[[T], R], item: T) -> Future[R]:
+    """Call `function` for `item` in a thread of its own, without waiting for it."""
+    pool = ThreadPoolExecutor(1)
+    future = pool.submit(function, item)
+    pool.shutdown(wait=False)
+    return future

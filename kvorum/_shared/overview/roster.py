@@ -14,18 +14,22 @@ node at its endpoint has reported the member's id and the cluster's id.
 Equal ids prove little either, because clusters that were bootstrapped or restored with the same settings share them.
 So the member lists are compared, and so are the instance ids of the nodes that claim to be one member. A membership
 change or a restart between two responses also causes a difference, so it counts only if further requests confirm it.
+
+Addresses are considered in a fixed order. But while one is slow to respond, those that may be needed next are queried
+ahead, so that the timeouts of all silent addresses run at the same time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future, wait
 from hashlib import sha1
 from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.overview.addresses import PIN, addresses, is_etcd, is_grpc
-from kvorum._shared.threads import parallel_map
+from kvorum._shared.threads import in_background, parallel_map
 from kvorum.wire import PROTOCOL, Method
 
 Ask = Callable[[str, Method, bytes], bytes]
@@ -41,6 +45,8 @@ _RECHECKS_MAX = 3
 
 Replacing a member changes the list three times in a row.
 """
+_SLOW_SECONDS = 0.25
+"""How long an address may take to respond before further addresses are queried ahead."""
 
 
 class Entry(NamedTuple):
@@ -128,9 +134,11 @@ class RollCall:
         self._reached: dict[int, str] = {}  # the address that has last led to each member
         self._advertised: list[str] = []
         self._cluster_id: int | None = None
+        self._visits: dict[str, Future[_Node | errors.KvorumError]] = {}  # of the current roll call, by address
 
     def take(self) -> Roster:
         """Query the members and return the roster. Raises KvorumError if no member responds."""
+        self._visits = {}
         nodes: _Nodes = {}
         self._visit([*self._given, *self._advertised], nodes)
         roster = self._roster(nodes)
@@ -216,8 +224,7 @@ class RollCall:
                 instances.setdefault(node.instance, endpoint)
         if len(instances) < 2:
             return []
-        again: _Nodes = {}
-        self._visit(instances.values(), again)
+        again = dict(zip(map(_address, instances.values()), parallel_map(self._node, instances.values()), strict=True))
         responding = _responding(instances.values(), again)
         confirmed = [endpoint for endpoint, node in responding.items() if node.instance == claimants[endpoint].instance]
         return confirmed if len(confirmed) > 1 else []
@@ -266,8 +273,29 @@ class RollCall:
 
     def _visit(self, endpoints: Iterable[str], nodes: _Nodes) -> None:
         """Query these endpoints concurrently and add the results to `nodes`."""
-        new = {address: endpoint for endpoint in endpoints if (address := _address(endpoint)) not in nodes}
-        nodes.update(zip(new, parallel_map(self._node, new.values()), strict=True))
+        new = {address: self._begin(endpoint) for endpoint in endpoints if (address := _address(endpoint)) not in nodes}
+        while wait(new.values(), _SLOW_SECONDS).not_done:
+            for endpoint in self._fallbacks():
+                self._begin(endpoint)
+        nodes.update({address: visit.result() for address, visit in new.items()})
+
+    def _begin(self, endpoint: str) -> Future[_Node | errors.KvorumError]:
+        """The query of this endpoint. It begins now, unless it has begun earlier in this roll call."""
+        address = _address(endpoint)
+        if address not in self._visits:
+            self._visits[address] = in_background(self._node, endpoint)
+        return self._visits[address]
+
+    def _fallbacks(self) -> list[str]:
+        """The addresses of the members that have not responded yet, according to the first node that has."""
+        results = [visit.result() for visit in self._visits.values() if visit.done()]
+        found = [one for one in results if isinstance(one, _Node) and self._cluster_id in (None, one.ids[0])]
+        first = next((one for one in found if one.refusal is None), None)
+        if first is None:
+            return []
+        reached = {one.ids for one in found}
+        routes = addresses(first.hello, first.members.members, _address(first.endpoint), client_urls=self._client_urls)
+        return [address for id, route in routes.items() if (first.ids[0], id) not in reached for address in route]
 
     def _node(self, endpoint: str) -> _Node | errors.KvorumError:
         try:

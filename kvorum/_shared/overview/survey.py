@@ -25,6 +25,12 @@ from kvorum.wire import Method
 
 CHANGES = 200
 """The number of recent changes that are sampled to find the busiest prefixes."""
+SETTLE_SECONDS = 3.0
+"""How long a command waits for a survey that is settled, before it believes one that is not.
+
+By default, an election takes one or two seconds, and a restarted member has met all others within two.
+"""
+_PAUSE_SECONDS = 0.25
 
 
 class Seen:
@@ -65,6 +71,11 @@ class Seen:
     def waits(self) -> bool:
         """Whether the member is still starting: it waits to be admitted to the cluster, or for the cluster's data."""
         return bool(self.metrics.get("kvorum_member_waiting"))
+
+    @property
+    def takes_part(self) -> bool:
+        """Whether the member has responded, and does not report that it takes no part in Raft."""
+        return self.status is not None and self.metrics.get("kvorum_raft_takes_part") != 0
 
     @property
     def release(self) -> str:
@@ -158,9 +169,17 @@ class Survey:
 
     @property
     def broken_links(self) -> list[tuple[Seen, Seen]]:
-        """Each pair of members that have both responded, but cannot reach each other."""
-        responding = [one for one, _ in self.answering]
-        return [pair for pair in combinations(responding, 2) if is_cut(*pair)]
+        """Each pair of members that take part in Raft, but cannot reach each other."""
+        running = [one for one in self.members if one.takes_part]
+        return [pair for pair in combinations(running, 2) if is_cut(*pair)]
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the members that respond have a leader and reach each other's peer URLs, as they do soon after an
+        election or a restart."""
+        running = {one.id for one in self.members if one.takes_part}
+        has_silent_url = any(running & (one.silent_urls or set()) for one in self.members if one.takes_part)
+        return all(status.leader for _, status in self.answering) and not self.broken_links and not has_silent_url
 
     @property
     def revision(self) -> int:
@@ -182,8 +201,20 @@ class Surveyor:
         self._changes = changes
         self._callers = callers
 
-    def survey(self) -> Survey:
-        """Take a survey. Raises KvorumError if no endpoint responds."""
+    def survey(self, settle_seconds: float = 0.0) -> Survey:
+        """Take a survey, and repeat it for up to `settle_seconds` until it is settled.
+
+        However many members are silent, the search for them costs one timeout of `ask`, and the reads cost another.
+        Raises KvorumError if no endpoint responds.
+        """
+        deadline = time.monotonic() + settle_seconds
+        survey = self._survey()
+        while not survey.is_settled and time.monotonic() + _PAUSE_SECONDS < deadline:
+            time.sleep(_PAUSE_SECONDS)
+            survey = self._survey()
+        return survey
+
+    def _survey(self) -> Survey:
         roster = self._roll_call.take()
         members = []
         for entry in roster.entries:

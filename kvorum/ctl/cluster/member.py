@@ -15,15 +15,14 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared.cli import progress
 from kvorum._shared.overview import quorum
 from kvorum._shared.overview.addresses import is_etcd
-from kvorum._shared.overview.survey import Surveyor
 from kvorum.core.hello import KeyRefused
 from kvorum.ctl.base import go_format
-from kvorum.ctl.base.connections import Connections
 from kvorum.ctl.base.errors import Exit, Failure
 from kvorum.ctl.base.options import Command, Group, Settings, with_settings
 from kvorum.ctl.base.printer import Printer
 from kvorum.ctl.cluster import statefulset
 from kvorum.ctl.cluster.member_names import as_id, member_id
+from kvorum.ctl.cluster.one_survey import take_survey
 from kvorum.ctl.cluster.targets import addresses_of, member_client
 from kvorum.results import Member
 from kvorum.sync.client import Client
@@ -172,7 +171,7 @@ def promote(settings: Settings, words: tuple[str, ...]) -> None:
 @click.argument("words", nargs=-1, metavar="MEMBER")
 @with_settings
 def can_stop(settings: Settings, words: tuple[str, ...]) -> None:
-    """Checks whether a member can stop now: the other voters that are healthy and caught up must be a quorum.
+    """Checks whether a member can stop now: the other healthy voters must be able to elect a leader among themselves.
 
     Exits with 0 if the member can stop, with 10 if the quorum needs it, and with 11 if it is the only voter. Any other
     code means that the answer is unknown.
@@ -180,8 +179,7 @@ def can_stop(settings: Settings, words: tuple[str, ...]) -> None:
     if len(words) != 1:
         raise Failure(Exit.BAD_ARGS, "too many arguments" if words else "member name or ID not provided")
     settings.printer().refuse("fields", "protobuf", "table")
-    with Connections(settings, settings.command_timeout) as connections:
-        survey = Surveyor(connections.ask, settings.endpoints).survey()
+    survey = take_survey(settings)
     (word,) = words
     found = [one for one in survey.members if one.id == as_id(word)]
     found = found or [one for one in survey.members if one.name == word]

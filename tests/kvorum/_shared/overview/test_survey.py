@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import threading
+
 import pytest
 
 from kvorum import errors
@@ -69,3 +71,31 @@ def test_a_link_is_broken_if_either_end_says_so() -> None:
     assert (previous_release.unreachable, previous_release.silent_urls) == (None, None)
     assert (previous_release.release, down.release) == ("0.8.0", "")
     assert Survey(1, [first, second, previous_release, down]).broken_links == [(first, previous_release)]
+
+
+def test_silent_addresses_are_awaited_at_the_same_time() -> None:
+    """One is the user's first endpoint, and the other is known only from the response of the second."""
+    network = Network("a:1")
+    both_wait = threading.Barrier(2, timeout=30)
+
+    def ask(endpoint: str, method: Method, request: bytes) -> bytes:
+        if endpoint != "a:1":
+            both_wait.wait()
+        return network.ask(endpoint, method, request)
+
+    survey = Surveyor(ask, ["frozen:1", "a:1"]).survey()
+    assert [bool(one.error) for one in survey.members] == [False, True]
+
+
+@pytest.mark.parametrize("at_first", [{"unreachable": [2]}, {"silent_urls": [2]}])
+def test_a_survey_can_wait_for_the_links_of_a_restarted_member(at_first: dict[str, list[int]]) -> None:
+    network = Network("a:1", "tcp://b:2381")
+    reports = [links([2], **at_first), links([2], **at_first), links([2])]
+
+    def ask(endpoint: str, method: Method, request: bytes) -> bytes:
+        if (endpoint, method) == ("a:1", Method.STATUS) and request:
+            return seen(1, metrics=reports.pop(0)).status.SerializeToString()
+        return network.ask(endpoint, method, request)
+
+    assert not Surveyor(ask, ["a:1"]).survey().is_settled
+    assert Surveyor(ask, ["a:1"]).survey(settle_seconds=60).is_settled
