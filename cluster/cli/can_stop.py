@@ -28,7 +28,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared import http_get, metrics_page
 from kvorum._shared.cli import interruption
 from kvorum._shared.overview.quorum import Answer, Verdict, can_stop, is_unadmitted
-from kvorum._shared.overview.survey import Seen, Survey, Surveyor
+from kvorum._shared.overview.survey import SETTLE_SECONDS, Seen, Survey, Surveyor
 from kvorum.keys import is_loopback
 from kvorum.wire import Method
 
@@ -40,8 +40,12 @@ CONTACT_SECONDS = 6.0
 TURN_LEASE = int.from_bytes(b"kv-stop!")
 TURN_SECONDS = 60
 """The TTL of the lease that grants the turn to stop. It is longer than a survey and the stop of a node together."""
-SETTLE_SECONDS = 5.0
-"""How long a caller that has passed a command keeps asking until the answer is yes, for example during an election."""
+PATIENCE_HEARTBEATS = 50
+"""For how many heartbeat intervals a caller that has passed a command keeps asking until the answer is yes.
+
+That covers an election, and the 10 intervals after which a restarted member has met all others.
+"""
+PATIENCE_SECONDS_MIN = 5.0
 QUEUE_SECONDS_MAX = 300.0
 """How long a caller that has passed a command keeps asking in total, while other callers hold the turn to stop."""
 _CURVE_GREETING = (b"\xff" + bytes(8) + b"\x7f\x03\x00CURVE").ljust(64, b"\0")
@@ -119,9 +123,9 @@ def _in_turn(member: _Member, command: Sequence[str]) -> int:
                     verdict = member.verdict()
                     if verdict.answer is Answer.YES:
                         return _conclude(verdict, command)
-        # A verdict can take longer than SETTLE_SECONDS, and then describe a restart that has ended meanwhile.
+        # A verdict can take longer than the patience, and then describe a restart that has ended meanwhile.
         # So the time limit applies to the start of the survey, not to its end.
-        if asked_at > min(busy_at + SETTLE_SECONDS, began + QUEUE_SECONDS_MAX):
+        if asked_at > min(busy_at + member.patience_seconds, began + QUEUE_SECONDS_MAX):
             return _conclude(verdict, ())
         time.sleep(0.5)
 
@@ -157,6 +161,7 @@ class _Member:
         self.data_dir = data_dir
         self.votes = True  # according to the last verdict
         node = RunningNode(data_dir)
+        self.patience_seconds = max(PATIENCE_HEARTBEATS * node.settings["heartbeat_ms"] / 1000, PATIENCE_SECONDS_MIN)
         self._id = node.settings["member_id"]
         self._url = node.settings["listen_native"]
         self._metrics_socket = metrics_socket_path(node.run_dir)
@@ -171,7 +176,7 @@ class _Member:
 
     def verdict(self) -> Verdict:
         """Survey the cluster, and decide whether this member can stop. Raises KvorumError if it does not respond."""
-        survey = Surveyor(self.ask, [self._url]).survey()
+        survey = Surveyor(self.ask, [self._url]).survey(SETTLE_SECONDS)
         own = [member for member in survey.members if member.id == self._id]
         self.votes = not any(member.is_learner or is_unadmitted(member) for member in own)
         verdict = can_stop(survey, self._id)
@@ -185,6 +190,7 @@ class _Member:
         """The IDs of the members that are alive, although their settings keep this member from surveying them.
 
         A member counts as alive if this member's metrics show new peer traffic from it within CONTACT_SECONDS.
+        Its links to the other members are known only as far as those report them.
         """
         closed = {one.id for one in survey.members if one.status is None and one.endpoint and self._is_closed(one)}
         if not closed:

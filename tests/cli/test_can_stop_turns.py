@@ -17,6 +17,7 @@ class SlowMember:
 
     votes = True
     data_dir = ""
+    patience_seconds = can_stop.PATIENCE_SECONDS_MIN
 
     def __init__(self, peer_returns_at):
         self.now = 0.0

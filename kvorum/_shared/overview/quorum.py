@@ -1,16 +1,31 @@
 """Decides whether a member can stop now without costing the quorum, and how many can fail.
 
-A voter can stop if the other *healthy* voters are a majority of all voters. A voter is healthy if it has just served a
-linearizable read, which shows that it follows the leader and has caught up, and if it could lead. Pure.
+A voter can stop if the others can elect a leader among themselves. They can if one of them, a *candidate*, has working
+links to enough *electors* to make a majority of all voters.
+
+    it has just served a linearizable read, and could lead ──▶ an elector and a candidate
+    the same, but its link to the leader is broken         ──▶ only an elector: it misses every write, so the others
+                                                               would refuse it their votes
+    anything else                                          ──▶ neither
+
+Pre-votes and priorities decide which candidate wins, but not whether one does. The candidates' logs count as equal,
+because a leader sends each entry to all of its followers at once. A link counts as working unless one of its ends
+reports otherwise. tests/simulation/test_can_stop.py compares these rules with what happens. Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from enum import IntEnum
+from itertools import combinations
+from math import comb
 from typing import NamedTuple
 
-from kvorum._shared.overview.survey import Seen, Survey
+from kvorum._shared.overview import thresholds
+from kvorum._shared.overview.survey import Seen, Survey, is_cut
+
+_CASES_MAX = 1000
+"""The most combinations of failed voters that are tried for one number of failures. That covers 12 voters."""
 
 
 class Answer(IntEnum):
@@ -30,7 +45,7 @@ class Verdict(NamedTuple):
 
 def is_unadmitted(member: Seen) -> bool:
     """Whether the member still waits to be admitted to the cluster, and so does not take part in Raft yet."""
-    return member.waits and member.metrics.get("kvorum_raft_takes_part") == 0
+    return member.waits and not member.takes_part
 
 
 def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -> Verdict:
@@ -55,49 +70,101 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
     # `serves`: the cluster has a quorum now. `unfit`: the other voters that the quorum could not rely on.
     serves = any(one.status is not None and one.status.leader and not one.read_error for one in voters)
     others = [one for one in voters if one is not member]
-    needed = len(voters) // 2 + 1
-    unfit = [
-        one for one in others if _unfit_reason(one) and not (serves and one.status is None and one.id in in_contact)
-    ]
-    remaining = len(others) - len(unfit)
-    reasons = [f"{one.name} {_unfit_reason(one)}" for one in unfit]
-    count = f"the quorum is {needed} of {len(voters)} voters, and {remaining} would remain"
-    if remaining >= needed:
-        return Verdict(Answer.YES, f"{member.name} can stop: {count}.")
-    # Too few healthy voters would remain. But stopping a member that is already down changes nothing.
+    trusted = [one for one in others if serves and one.status is None and one.id in in_contact]
+    unfit = [one for one in others if _unfit_reason(survey, one) and one not in trusted]
+    electors = [one for one in others if one not in unfit]
+    count = f"the quorum is {_quorum(survey)} of {len(voters)} voters, and {len(electors)} would remain"
+    if _can_elect(survey, electors):
+        return Verdict(Answer.YES, f"{member.name} can stop: {count}.{_unchecked(electors)}")
+    reasons = [f"{one.name} {_unfit_reason(survey, one)}" for one in unfit] + _link_reasons(survey, electors)
+    # No leader could be elected. But stopping a member that is already down changes nothing.
     if member.status is None:
         # It was not reached, but may be running if the cluster serves, or if another node responded at its address.
         if serves or member.misdirected:
-            return _unknown(member, [f"it {_unfit_reason(member)}", *reasons])
+            return _unknown(member, [f"it {_unfit_reason(survey, member)}", *reasons])
         return Verdict(Answer.YES, f"{member.name} can stop: it is down already.")
     # The voters whose address leads to another node may be healthy, and would complete the quorum.
-    if serves and remaining + sum(one.misdirected for one in unfit) >= needed:
+    if serves and _can_elect(survey, electors + [one for one in unfit if one.misdirected]):
         return _unknown(member, reasons)
+    if len(electors) >= _quorum(survey):
+        count += ", but they could not elect a leader"
     return Verdict(Answer.NO, f"{member.name} cannot stop: {'; '.join([count, *reasons])}.")
 
 
 def spare_voters(survey: Survey) -> int:
-    """How many voters can fail: the number of healthy ones beyond the quorum. Negative if they are too few."""
-    voters = [one for one in survey.members if not one.is_learner]
-    return sum(not _unfit_reason(one) for one in voters) - (len(voters) // 2 + 1)
+    """How many voters can fail, whichever they are, so that the others still elect a leader. -1 if not even all do."""
+    electors = [one for one in survey.members if not one.is_learner and not _unfit_reason(survey, one)]
+    spare = -1
+    while _tolerates(survey, electors, spare + 1):
+        spare += 1
+    return spare
 
 
-def _unknown(member: Seen, reasons: list[str]) -> Verdict:
-    return Verdict(Answer.UNKNOWN, f"It is unknown whether {member.name} can stop: {'; '.join(reasons)}.")
+def _tolerates(survey: Survey, electors: list[Seen], failures: int) -> bool:
+    """Whether a leader is elected after any `failures` electors have failed. False if there are too many cases."""
+    # If more candidates than that have as many votes to spare, one of them remains, and keeps enough votes.
+    if sum(votes - failures >= _quorum(survey) for votes in _votes(survey, electors)) > failures:
+        return True
+    remaining = len(electors) - failures
+    if remaining < _quorum(survey) or comb(len(electors), remaining) > _CASES_MAX:
+        return False
+    return all(_can_elect(survey, rest) for rest in combinations(electors, remaining))
 
 
-def _unfit_reason(voter: Seen) -> str:
+def _can_elect(survey: Survey, electors: Collection[Seen]) -> bool:
+    return max(_votes(survey, electors), default=0) >= _quorum(survey)
+
+
+def _votes(survey: Survey, electors: Collection[Seen]) -> list[int]:
+    """How many votes each candidate among `electors` can get from them, including its own."""
+    candidates = [one for one in electors if not _is_cut_off(survey, one)]
+    return [sum(not is_cut(candidate, one) for one in electors) for candidate in candidates]
+
+
+def _quorum(survey: Survey) -> int:
+    return sum(not one.is_learner for one in survey.members) // 2 + 1
+
+
+def _is_cut_off(survey: Survey, voter: Seen) -> bool:
+    """Whether the link between this voter and the leader is broken."""
+    leader = survey.leader
+    return leader is not None and is_cut(voter, leader)
+
+
+def _unfit_reason(survey: Survey, voter: Seen) -> str:
     """Why the quorum cannot rely on this voter; "" if it can."""
     if not voter.has_started:
         return "has not joined the cluster yet" if voter.is_founder else "has never started"
     if voter.status is None:
         return f"was not reached ({voter.error})"
-    if not voter.status.leader:
-        return "has no leader"
     if voter.status.isLearner:
         return "has not learned of its promotion yet"
-    if voter.read_error:
+    if voter.takes_part and _is_cut_off(survey, voter):
+        # Writes would wait until it has caught up with the next leader.
+        if (behind := survey.committed - voter.status.raftAppliedIndex) > thresholds.LAG_ENTRIES:
+            return f"cannot reach the leader, and is {behind:,} log entries behind"
+    elif not voter.status.leader:
+        return "has no leader"
+    elif voter.read_error:
         return f"serves no reads ({voter.read_error})"
     if not voter.metrics.get("kvorum_raft_can_lead", 1):
         return "cannot lead (its log has the reason)"
     return ""
+
+
+def _link_reasons(survey: Survey, electors: list[Seen]) -> list[str]:
+    """A phrase for each broken link that weakens these electors: those among them, and those to the leader."""
+    leader = survey.leader
+    ends = [one for one in survey.members if one in electors or one is leader]
+    cut = [(one, other) for one, other in combinations(ends, 2) if is_cut(one, other)]
+    return [f"{one.name} and {other.name} cannot reach each other" for one, other in cut]
+
+
+def _unchecked(electors: list[Seen]) -> str:
+    """A sentence, after a space, that names the electors between which no link was reported. "" if there are none."""
+    names = [one.name for one in electors if one.unreachable is None]
+    return f" The links between {', '.join(names[:-1])} and {names[-1]} are unknown." if len(names) > 1 else ""
+
+
+def _unknown(member: Seen, reasons: list[str]) -> Verdict:
+    return Verdict(Answer.UNKNOWN, f"It is unknown whether {member.name} can stop: {'; '.join(reasons)}.")

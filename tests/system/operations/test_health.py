@@ -115,7 +115,8 @@ def test_whether_a_member_can_stop(one, pair, tmp_path, capsys, monkeypatch) -> 
         (tmp_path / "kvorum.toml").write_text(f'data-dir = "{data_dir}"')
         return can_stop.main(str(tmp_path / "kvorum.toml"), command)
 
-    monkeypatch.setattr(can_stop, "SETTLE_SECONDS", 0)
+    monkeypatch.setattr(can_stop, "PATIENCE_HEARTBEATS", 0)
+    monkeypatch.setattr(can_stop, "PATIENCE_SECONDS_MIN", 0)
     touch = ("touch", str(tmp_path / "ran"))
     assert (ask(one.data_dir(0), *touch), ask(pair.data_dir(1), *touch), ask(tmp_path, *touch)) == (11, 10, 1)
     assert "not the data directory of a member" in capsys.readouterr().out

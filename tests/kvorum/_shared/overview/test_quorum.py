@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import itertools
+import random
 
 import pytest
 
-from kvorum._shared.overview.quorum import Answer, can_stop
+from kvorum._shared.overview.quorum import Answer, can_stop, spare_voters
 from kvorum._shared.overview.survey import Survey
-from tests.support.surveys import seen
+from tests.support.surveys import links, seen
 
 
 def member(id, state):
@@ -80,3 +81,72 @@ def test_doubts_about_the_members_leave_the_answer_unknown():
 def test_a_waiting_member_can_stop_unless_it_votes_already(takes_part, answer):
     waiting = seen(1, leader=0, metrics={"kvorum_member_waiting": 1, "kvorum_raft_takes_part": takes_part})
     assert can_stop(Survey(1, [waiting, member(2, "cut off"), member(3, "down")]), 1).answer is answer
+
+
+def linked(size, *cuts, old=(), closed=(), behind=0):
+    """n1 leads. A cut "23" is the link between n2 and n3. `old` members report no links, and `closed` ones nothing."""
+    members = []
+    for id in range(1, size + 1):
+        peers = set(range(1, size + 1)) - {id}
+        lost = {peer for peer in peers if f"{min(id, peer)}{max(id, peer)}" in cuts}
+        metrics = {} if id in old else links(peers, lost)
+        status = {"leader": 0, "raftAppliedIndex": 100_000 - behind} if 1 in lost else {}
+        members.append(seen(id, metrics=metrics, error="closed" * (id in closed), **status))
+    return Survey(1, members, committed=100_000)
+
+
+@pytest.mark.parametrize(
+    ("found", "answers"),
+    [
+        (linked(3, "23"), "NYY"),
+        (linked(3, "13"), "YNY"),
+        (linked(3, "13", behind=5001), "NNY"),
+        (linked(3, "23", old=[3]), "NYY"),
+        (linked(3, old=[2, 3]), "YYY"),
+        (linked(5, "23", "24", "25", "34"), "YYYYY"),
+        (linked(5, "23", "24", "35", "45"), "NYYYY"),
+        (linked(5, "15", "23", "24", "34"), "NYYYY"),  # n5 reaches all that remain, but its log is behind
+    ],
+)
+def test_the_remaining_voters_must_reach_each_other(found, answers):
+    assert "".join(can_stop(found, one.id).answer.name[0] for one in found.members) == answers
+
+
+def test_a_verdict_names_the_links_that_are_broken_or_unknown():
+    refusal = can_stop(linked(3, "23"), 1).text
+    assert refusal.endswith("2 would remain, but they could not elect a leader; n2 and n3 cannot reach each other.")
+    assert can_stop(linked(3, old=[2, 3]), 1).text.endswith("would remain. The links between n2 and n3 are unknown.")
+    assert can_stop(linked(3, old=[3]), 1).text.endswith("2 would remain.")
+
+
+def test_a_member_in_contact_has_the_links_that_the_others_report():
+    assert can_stop(linked(3, closed=[3]), 1, {3}).answer is Answer.YES
+    assert can_stop(linked(3, "23", closed=[3]), 1, {3}).answer is Answer.NO
+
+
+def test_a_member_that_takes_no_part_does_not_count_as_merely_cut_off():
+    found = linked(3, "13")
+    found.members[2].metrics["kvorum_raft_takes_part"] = 0
+    assert can_stop(found, 1).answer is Answer.NO
+
+
+@pytest.mark.parametrize("size", [3, 5, 7])
+def test_the_failure_tolerance_is_that_of_the_worst_case(size):
+    rng = random.Random(size)
+    pairs = [f"{one}{other}" for one, other in itertools.combinations(range(1, size + 1), 2)]
+    for _ in range(30):
+        cuts = rng.sample(pairs, rng.randrange(len(pairs) // 2 + 1))
+        fatal = (
+            count
+            for count in range(size + 1)
+            for rest in itertools.combinations(range(1, size + 1), size - count)
+            if not any(
+                f"1{one}" not in cuts and 2 * sum(f"{min(one, to)}{max(one, to)}" not in cuts for to in rest) > size
+                for one in rest
+            )
+        )
+        assert spare_voters(linked(size, *cuts)) == next(fatal) - 1, cuts
+
+
+def test_the_failure_tolerance_of_a_large_cluster_needs_no_search():
+    assert spare_voters(linked(39)) == 19
