@@ -491,11 +491,6 @@ class Client(BaseClient, WatchMethods, BrowseMethods):
         return hello, channel.address, login.token if login is not None else b""
 
 
-def write_snapshot(client: Client, file: IO[bytes] | io.BufferedIOBase, progress: Callable[[int, int], object]) -> None:
-    """Like Client.snapshot(), for a client that does nothing else and so needs no second connection."""
-    client._write_snapshot(SnapshotReader(client.timeout), file, progress, is_shared=False)
-
-
 def snapshot_chunks(client: Client, reader: SnapshotReader, timeout: float) -> Generator[bytes]:
     """Yield the chunks of a snapshot over the client's own connection. `timeout` limits the wait for each."""
     return download(reader, client.call, client._engine, timeout)

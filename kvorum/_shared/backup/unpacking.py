@@ -54,6 +54,7 @@ _SIGNATURES = {
 _ZIP_ENCRYPTED = 0x1
 _NAMES_SHOWN = 5
 _REMEDY = "Extract the snapshot, and give that file"
+_SAVE_FIRST = "Save the snapshot in a file, and give that file"
 
 Path = str | os.PathLike[str]
 Activity = Callable[[str], AbstractContextManager[progress.Update]]
@@ -75,9 +76,11 @@ def opened(path: Path, directory: Path | None = None, activity: Activity = progr
         encrypted or too large, or does not contain exactly one snapshot.
       OSError: the file cannot be read, or the copy cannot be written. The number is ENOSPC if it does not fit.
     """
+    if os.fspath(path) == "-" and not os.path.exists(path):
+        raise CannotUnpack(f"a snapshot cannot be read from standard input. {_SAVE_FIRST}")
     with open(path, "rb") as file:
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-            raise CannotUnpack(f"{path} is a pipe or a device. Save the snapshot in a file, and give that file")
+            raise CannotUnpack(f"{path} is a pipe or a device. {_SAVE_FIRST}")
         kind = _format_of(file.read(bbolt.HEAD_BYTES))
         file.seek(0)
         if not kind:

@@ -1,17 +1,17 @@
 """The commands `snapshot save`, `rotate` and `status`. The files have etcd's snapshot format.
 
-A download gets its name only after its checksum has been verified and the file is durable (atomic_write). status also
-reads files that etcd's tools have saved.
+A download gets its name only after its checksum has been verified and the file is durable (atomic_write). On standard
+output, only a verified download gets its last bytes. status also reads files that etcd's tools have saved.
 """
 
 from __future__ import annotations
 
 import shlex
+import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager, redirect_stdout
 from pathlib import Path
-from typing import BinaryIO
 
 import click
 from google.protobuf.message import DecodeError
@@ -22,6 +22,8 @@ from kvorum._shared.backup import daily_record, snapshot_file, unpacking
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.cli import progress
 from kvorum._shared.filesystem import atomic_write
+from kvorum.ctl.backup.destinations import Destination, File, StandardOutput, refuse_url
+from kvorum.ctl.backup.download import Download
 from kvorum.ctl.backup.rotated_files import Setback
 from kvorum.ctl.backup.rotation import Rotation
 from kvorum.ctl.backup.space import MemberSpace
@@ -30,7 +32,7 @@ from kvorum.ctl.base.errors import Exit, Failure, warn
 from kvorum.ctl.base.options import Command, Group, Settings, with_settings
 from kvorum.ctl.base.parameter_types import Duration
 from kvorum.ctl.base.printer import SnapshotStatus
-from kvorum.sync.client import Client, write_snapshot
+from kvorum.sync.client import Client
 
 ATTEMPTS = 3
 """How many times the download of a snapshot is started if its connections fail."""
@@ -45,23 +47,30 @@ def snapshot() -> None:
 
 
 @snapshot.command("save", cls=Command, short_help="Stores a snapshot of a node to a file")
-@click.argument("filename", nargs=-1, type=click.Path(path_type=Path), metavar="FILENAME")
+@click.argument("filename", nargs=-1, type=click.Path(allow_dash=True), metavar="FILENAME")
 @with_settings
-def save(settings: Settings, filename: tuple[Path, ...]) -> None:
+def save(settings: Settings, filename: tuple[str, ...]) -> None:
     """Saves a snapshot to FILENAME. --endpoints must name exactly one endpoint. --command-timeout applies to each
-    chunk, not to the whole transfer."""
+    chunk, not to the whole transfer.
+
+    With - as FILENAME, it writes the snapshot to standard output, and fails if that is incomplete."""
     settings.ignore_format()
     if len(filename) != 1:
         raise Failure(Exit.BAD_ARGS, "snapshot save expects one argument")
+    refuse_url(filename[0], "save")
     _require_one_endpoint(settings)
+    if filename[0] == "-":
+        _stream(settings)
+        return
     try:
-        _save(settings, filename[0])
+        _save(settings, Path(filename[0]))
     except OSError as error:
-        raise Failure(Exit.IO, str(error)) from None
+        advice = ". To write to standard output, use `snapshot save -`" if filename[0] == "/dev/stdout" else ""
+        raise Failure(Exit.IO, f"{error}{advice}") from None
 
 
 @snapshot.command("rotate", cls=Command, short_help="Adds a snapshot to a directory, and removes old ones")
-@click.argument("directory", type=click.Path(path_type=Path))
+@click.argument("location", type=click.Path(), metavar="DIRECTORY")
 @click.option("--retention", default="7d", type=Duration(), help="How long snapshots are kept.  [default: 7d]")
 @click.option(
     "--record",
@@ -70,7 +79,7 @@ def save(settings: Settings, filename: tuple[Path, ...]) -> None:
     help="Record the outcome in this directory, for the member's metrics.",
 )
 @with_settings
-def rotate(settings: Settings, directory: Path, retention: float, record: Path | None) -> None:
+def rotate(settings: Settings, location: str, retention: float, record: Path | None) -> None:
     """Saves a snapshot as DIRECTORY/TIME.db, and then removes those that it has saved of this cluster and that are
     older than --retention. Other files stay. If the cluster's revision has gone back, it saves the snapshot, keeps the
     earlier ones, and fails until they are moved away.
@@ -79,8 +88,10 @@ def rotate(settings: Settings, directory: Path, retention: float, record: Path |
     it fails rather than take the space that the member needs. --endpoints must name exactly one endpoint.
     """
     settings.ignore_format()
+    directory = Path(location)
     try:
         with _recorded(record):
+            refuse_url(location, "rotate")
             _require_one_endpoint(settings)
             _rotate(settings, directory, retention)
     except OSError as error:
@@ -173,7 +184,7 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
     try:
         with settings.connected() as client, atomic_write(target) as file:
             version = client.status_response().storageVersion
-            _download(settings, client, file, admit)
+            _download(settings, client, File(file), admit)
     except errors.KvorumError as error:
         raise Failure(Exit.INTERRUPTED, error.text) from None
     print(f"Snapshot saved at {target}")
@@ -181,47 +192,68 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
         print(f"Server version {version}")
 
 
-def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callable[[int], None] | None) -> None:
-    """Write a snapshot to `file`, in up to ATTEMPTS attempts.
+def _stream(settings: Settings) -> None:
+    """Download a snapshot to standard output. Raises Failure."""
+    output = StandardOutput()
+    try:
+        # A prompt for the password must not become part of the snapshot.
+        with redirect_stdout(sys.stderr), settings.connected() as client:
+            _download(settings, client, output)
+    except errors.KvorumError as error:
+        outcome = f"incomplete after {output.written_bytes} bytes" if output.written_bytes else "empty"
+        raise Failure(Exit.INTERRUPTED, f"{error.text}. The output is {outcome}: discard it") from None
+    except OSError as error:
+        raise Failure(Exit.IO, f"cannot write the snapshot to standard output: {error.strerror}") from None
 
-    A download cannot be resumed, so each further attempt starts from the beginning, on a new connection.
+
+def _download(
+    settings: Settings, client: Client, destination: Destination, admit: Callable[[int], None] | None = None
+) -> None:
+    """Write a snapshot to `destination`, in up to ATTEMPTS attempts.
+
+    A download cannot be resumed, so each further attempt starts from the beginning, on a new connection. There is none
+    if the destination cannot take back what it has got.
     """
     began = time.monotonic()
     with progress.bar("Saving") as show, ExitStack() as clients:
 
-        def advance(written: int, total: int) -> None:
-            show(written, total, "" if total else f"measuring the store, {time.monotonic() - began:.0f} s")
-            if admit is not None and written:
-                admit(total - written)
+        def copy(download: Download) -> None:
+            for chunk in download.chunks():
+                received, total = download.received_bytes, download.total_bytes
+                show(received, total, "" if total else f"measuring the store, {time.monotonic() - began:.0f} s")
+                if chunk:
+                    destination.write(chunk, is_last=download.is_complete)
+                    if admit is not None:
+                        admit(total - received)
 
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                write_snapshot(client, file, advance)
+                with closing(Download(client, client.timeout)) as download:
+                    copy(download)
                 return
             except (errors.ConnectionLost, errors.DeadlineExceeded) as error:
-                # Retries are for a connection that breaks, or stalls in the middle of a transfer. A timeout with an
-                # empty file is neither: the node has delivered no data in this attempt, so the command fails.
-                never_began = isinstance(error, errors.DeadlineExceeded) and not file.tell()
-                if never_began or attempt == ATTEMPTS:
+                # Retries are for a connection that breaks, or stalls in the middle of a transfer. A timeout before the
+                # first byte is neither: the node has delivered no data in this attempt, so the command fails.
+                never_began = isinstance(error, errors.DeadlineExceeded) and not download.received_bytes
+                if never_began or attempt == ATTEMPTS or not destination.rewind():
                     raise
                 warn(f"starting the snapshot again: {error.text}")
             client.close()
             client = clients.enter_context(settings.client(settings.endpoints[0]))
-            file.seek(0)
-            file.truncate()
 
 
 @snapshot.command("status", cls=Command, short_help="Gets the status of a snapshot file")
-@click.argument("filename", nargs=-1, type=click.Path(path_type=Path), metavar="FILENAME")
+@click.argument("filename", nargs=-1, type=click.Path(), metavar="FILENAME")
 @with_settings
-def status(settings: Settings, filename: tuple[Path, ...]) -> None:
+def status(settings: Settings, filename: tuple[str, ...]) -> None:
     """Prints the hash, revision, total keys, total size and storage version of the snapshot file FILENAME. Reads the
     whole file, and verifies its checksum if it has one. A .gz or .zip file is first unpacked in $TMPDIR."""
     if len(filename) != 1:
         raise Failure(Exit.BAD_ARGS, "snapshot status requires exactly one argument")
+    refuse_url(filename[0], "status")
     printer = settings.printer()
     printer.refuse("protobuf")
-    with open_snapshot(filename[0]) as database, progress.bar("Reading") as show:
+    with open_snapshot(Path(filename[0])) as database, progress.bar("Reading") as show:
         found = _status_of(database, show)
     printer.snapshot_status(found)
 

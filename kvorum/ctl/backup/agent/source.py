@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
-from time import monotonic
+from contextlib import closing, contextmanager
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -14,17 +13,15 @@ from kvorum._shared.backup.layout import Position, RecordedHash
 from kvorum._shared.overview.addresses import PIN, addresses
 from kvorum.core.client_urls import TLS_SCHEMES
 from kvorum.core.hello import KeyRefused
-from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
+from kvorum.core.snapshot import PREPARE_SECONDS
 from kvorum.ctl.backup.agent.connector import Connector
 from kvorum.ctl.backup.agent.snapshot_scan import SnapshotScan
-from kvorum.sync.client import Client, snapshot_chunks
+from kvorum.ctl.backup.download import Download
+from kvorum.sync.client import Client
 
 POLL_TIMEOUT = 1.5
 """How long the agent waits for changes before it tries another member. It doubles with each timeout, for slow links."""
 TIMEOUT = 30.0
-HOLD_SECONDS = 1.0
-"""How often the agent tells a member to keep a snapshot open while its download is paused. Without such a request, the
-member abandons the snapshot after 30 election timeouts."""
 
 
 class ClusterSource:
@@ -112,44 +109,26 @@ class ClusterMember:
         self._client = client
         self._stopping = stopping
         self._scan = SnapshotScan()
-        self._reader = SnapshotReader(TIMEOUT)
-        self._read_at = 0.0
-        self._calling = threading.Lock()
-        self._closed = threading.Event()
+        self._download = Download(client, TIMEOUT)
 
     def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse:
-        with self._calling:
+        with self._download.calling:
             return self._client.changes(position, max_bytes=1, timeout=TIMEOUT)
 
     def snapshot(self) -> Iterator[bytes]:
-        """Yield the chunks of a snapshot. The caller may take any time for a chunk. The member abandons the snapshot
-        when the connection is closed."""
-        chunks = snapshot_chunks(self._client, self._reader, TIMEOUT)
-        threading.Thread(target=self._hold, name="kvorum-hold", daemon=True).start()
-        while not self._reader.done:
-            if self._stopping.is_set():
-                raise errors.Unavailable("kvorum: the backup is stopping")
-            with self._calling:
-                chunk = next(chunks)
-                self._read_at = monotonic()
+        """Yield the chunks of a snapshot. The caller may take any time for a chunk."""
+        for chunk in self._download.chunks():
             if chunk:
                 self._scan.feed(chunk)
                 yield chunk
-
-    def _hold(self) -> None:
-        """Keep the member from discarding the snapshot while its download is paused. Runs in a thread until close()."""
-        while not self._closed.wait(HOLD_SECONDS):
-            with self._calling, suppress(errors.KvorumError):  # the next read reports a snapshot that is lost
-                is_paused = monotonic() - self._read_at >= HOLD_SECONDS
-                if is_paused and not self._closed.is_set() and (request := self._reader.hold_request()):
-                    self._client.call(request._replace(timeout=TIMEOUT))
+            if self._stopping.is_set() and not self._download.is_complete:
+                raise errors.Unavailable("kvorum: the backup is stopping")
 
     def close(self) -> None:
-        with self._calling:
-            self._closed.set()
+        self._download.close()
 
     def snapshot_bytes(self) -> int:
-        return self._reader.total_bytes
+        return self._download.total_bytes
 
     def snapshot_position(self) -> Position:
         return self._scan.position()

@@ -69,7 +69,7 @@ def test_an_outage_at_the_start_is_outlasted(monkeypatch: pytest.MonkeyPatch, tm
 
 
 def test_a_member_keeps_its_snapshot_during_a_slow_upload(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(source, "HOLD_SECONDS", 0.001)
+    monkeypatch.setattr("kvorum.ctl.backup.download.HOLD_SECONDS", 0.001)
     monkeypatch.setattr(source, "SnapshotScan", Mock())
     holds = threading.Semaphore(0)
 
