@@ -131,15 +131,16 @@ class Database:
         """The fraction of the file that has been read. It exceeds 1 if pages were read twice."""
         return self._pages_read / self._end
 
-    def leaves(self, bucket: bytes) -> Iterator[list[Entry]]:
-        """Yield a bucket's entries in key order, one list per page. Yields nothing if there is no such bucket."""
+    def leaves(self, bucket: bytes, start: bytes = b"") -> Iterator[list[Entry]]:
+        """Yield a bucket's entries in key order, one list per page, from the page on which the key `start` belongs.
+        Yields nothing if there is no such bucket."""
         value = self._buckets.get(bucket)
         if value is None:
             return
         root, _ = BUCKET_VALUE.unpack_from(value)
         last = b""
         # A root page of 0 means that the bucket's only leaf is stored inline, after its header.
-        pages = self._leaves(root) if root else _inline(value[BUCKET_VALUE.size :])
+        pages = self._leaves(root, start) if root else _inline(value[BUCKET_VALUE.size :])
         for page, flags, count in pages:
             entries = _elements(page, flags, count, 0)
             for key, _ in entries:
@@ -153,8 +154,8 @@ class Database:
         for leaf in self.leaves(bucket):
             yield from leaf
 
-    def _leaves(self, root: int) -> Iterator[tuple[bytes, int, int]]:
-        """Yield (page, flags, element count) for each leaf of the tree at `root`."""
+    def _leaves(self, root: int, start: bytes = b"") -> Iterator[tuple[bytes, int, int]]:
+        """Yield (page, flags, element count) for each leaf of the tree at `root`, from the one for the key `start`."""
         # A depth-first walk: `path` has the unvisited pages of each level. `left` counts down the file's pages, so that
         # a reference cycle ends.
         path = [iter([root])]
@@ -176,8 +177,7 @@ class Database:
             elif PAGE.size + count * BRANCH_ELEMENT.size > len(page):
                 raise Damaged(f"page {number} is too small for its {count} elements")
             else:
-                elements = page[PAGE.size : PAGE.size + count * BRANCH_ELEMENT.size]
-                path.append(iter([below for _, _, below in BRANCH_ELEMENT.iter_unpack(elements)]))
+                path.append(iter(_children(page, count, start)))
 
     def _page(self, number: int) -> bytes:
         if number >= self._end:
@@ -195,6 +195,17 @@ class Database:
         if len(page) != size:
             raise Damaged(f"page {number} is cut off")
         return page
+
+
+def _children(page: bytes, count: int, start: bytes) -> list[int]:
+    """The pages below a branch page with `count` elements, without those whose keys are all before `start`."""
+    children: list[int] = []
+    for at in range(PAGE.size, PAGE.size + count * BRANCH_ELEMENT.size, BRANCH_ELEMENT.size):
+        offset, key_bytes, below = BRANCH_ELEMENT.unpack_from(page, at)
+        if start and page[at + offset : at + offset + key_bytes] <= start:
+            children.clear()
+        children.append(below)
+    return children
 
 
 def _inline(page: bytes) -> Iterator[tuple[bytes, int, int]]:

@@ -133,9 +133,9 @@ class SnapshotCopy(Database):
         The other buckets stay readable."""
         self._is_last_pass = True
 
-    def leaves(self, bucket: bytes) -> Iterator[list[Entry]]:
+    def leaves(self, bucket: bytes, start: bytes = b"") -> Iterator[list[Entry]]:
         consumes = self._is_last_pass and bucket == b"key"
         self._blocks.is_consuming = consumes
-        for leaf in super().leaves(bucket):
+        for leaf in super().leaves(bucket, start):
             yield leaf
             self._blocks.is_consuming = consumes  # the caller may have read another bucket
