@@ -50,7 +50,7 @@ from cluster.config.sources import gather
 from cluster.config.values import boolean
 from cluster.runtime import log, memory_limit
 from cluster.runtime.exits import Exit
-from kvorum._shared.cli import interruption
+from kvorum._shared.cli import interruption, progress
 
 _RESTORE_SWITCHES = ("--skip-hash-check", "--mark-compacted", "--new-lease-ids", "--keep-history")
 
@@ -97,8 +97,6 @@ def _run(arguments: dict[str, Any]) -> int:
         return int(run(arguments))
     if sys.stdout is None:
         raise ConfigError("standard output is closed. To discard it, redirect it to /dev/null")
-    from kvorum._shared.cli import progress  # lazily: a node has no use for click
-
     with progress.logged():
         code = run(arguments)
     sys.stdout.flush()

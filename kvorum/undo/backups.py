@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Protocol
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import Blocking, Steps
+from kvorum._shared.cli import progress
 from kvorum.core import changes
 from kvorum.undo.reading import Pages
 from kvorum.undo.results import UndoError
@@ -99,12 +100,20 @@ class ArchiveBackup:
     ) -> Iterator[State]:
         from kvorum._shared.backup import past
 
-        with (
-            self._opened() as archive,
-            past.from_archive(
-                archive, start, end, revision=revision, time=time, history=self._history, live=live, warn=self._warn
-            ) as state,
-        ):
+        with self._opened() as archive, ExitStack() as stack:
+            with progress.task("Reading the archive") as show:
+                reading = past.from_archive(
+                    archive,
+                    start,
+                    end,
+                    revision=revision,
+                    time=time,
+                    history=self._history,
+                    live=live,
+                    progress=show,
+                    warn=self._warn,
+                )
+                state = stack.enter_context(reading)
             yield state
 
     def is_of(self, cluster_id: int, live: bytes) -> bool:
@@ -112,7 +121,7 @@ class ArchiveBackup:
 
         The ID of that cluster's history, `live`, decides. If it is empty, the cluster ID does.
         """
-        with self._opened() as archive:
+        with self._opened() as archive, progress.task("Listing the archive"):
             return any(
                 (one.history.id == int.from_bytes(live) if live else one.cluster_id == cluster_id)
                 for one in archive.index().snapshots
@@ -155,7 +164,10 @@ class SnapshotBackup:
         if revision is None:
             raise UndoError("neither the cluster nor a snapshot file knows the revision of that time: give a revision")
         try:
-            with past.from_snapshot(self.location, start, end, revision=revision) as state:
+            with ExitStack() as stack:
+                with progress.task("Reading the snapshot") as show:
+                    reading = past.from_snapshot(self.location, start, end, revision=revision, progress=show)
+                    state = stack.enter_context(reading)
                 yield state
         except (point.Unavailable, OSError) as error:
             raise UndoError(f"cannot read the snapshot: {error}") from error

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import Steps
+from kvorum._shared.cli import progress
 from kvorum.core import api, auth
 from kvorum.undo.plan_file import Row
 from kvorum.undo.results import name
@@ -142,6 +143,7 @@ def check_permissions(batches: Iterable[list[Row]]) -> Steps[None]:
     else:
         return  # root, or no authentication
     for batch in batches:
+        progress.count(len(batch), "permissions checked")
         if not (yield from _permitted(batch)):
             for row in batch:
                 if not (yield from _permitted([row])):

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import NextPart, Steps
+from kvorum._shared.cli import progress
 from kvorum.core import api
 from kvorum.undo.results import Difference
 from kvorum.undo.selection import Selection
@@ -57,6 +58,7 @@ class Stream:
                 return None
             if part.kvs:
                 self.start = part.kvs[-1].key + b"\0"
+            progress.count(len(part.kvs), "keys read")
             return part.kvs
 
 
@@ -78,6 +80,7 @@ def look_up(keys: Sequence[bytes], revision: int, *, keys_only: bool = False) ->
             count = len(some) // 2
         else:
             found += [next(iter(one.response_range.kvs), None) for one in response.responses]
+            progress.count(len(some), "keys read")
     return found
 
 

@@ -23,6 +23,7 @@ from time import monotonic
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import Steps, WatchOnce
+from kvorum._shared.cli import progress
 from kvorum.core.watch import WatchOptions
 from kvorum.undo import backups, effects, planning
 from kvorum.undo.backups import State
@@ -145,6 +146,7 @@ def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int
             continue
         events = [event for event in response._wire if event.kv.mod_revision in chosen]
         found.add(map(_change, events))
+        progress.count(len(events), "changes read")
         seen.update(event.kv.mod_revision for event in events)
         reached = max(reached, response.revision)
     return seen

@@ -2,16 +2,17 @@
 
 Code marks each stretch of work that can take long as an *activity*. What is shown depends on standard error:
 
-                a terminal                      a log: a file or a pipe
-    bar()       a progress bar                  ┐ a line every LINE_SECONDS, with all open activities:
-    clock()     the elapsed seconds             │
-    task()      nothing                         ┘ Progress after 20 s: Verifying: 2 of 5; Restoring: 40%, 81920 changes
+                a terminal                   a log: a file or a pipe
+    bar()       a progress bar               ┐
+    clock()     the elapsed seconds          │ a line every LINE_SECONDS, with all open activities:
+    status()    a text that changes          │ Progress after 20 s: Verifying: 2 of 5; Restoring: 40%, 81920 changes
+    task()      only within a clock's line   ┘
 
 The lines are written by a thread, so they also come while the work is blocked. They need `logged()`, in which both
 programs run their commands. Its schedule spans all activities, so a series of short ones is reported too. Nothing is
 written while no activity is open, as at a prompt or during a watch.
 
-Logs are kept and shared, so labels and details must not contain keys, values or credentials.
+Logs are kept and shared, so labels and details must not contain values or credentials. Numbers have no separators.
 """
 
 from __future__ import annotations
@@ -20,16 +21,17 @@ import io
 import os
 import sys
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from time import monotonic
-from typing import Protocol, TextIO
-
-import click
+from typing import Protocol
 
 STEPS = 1000
 LINE_SECONDS = 10.0
+_REDRAW_SECONDS = 0.1
+_ERASE = "\r\x1b[K"
 
 
 class Update(Protocol):
@@ -41,6 +43,7 @@ class Update(Protocol):
 class _Activity:
     label: str
     state: tuple[float, float, str] = (0, 0, "")  # one attribute, because another thread reads it
+    counts: Counter[str] = field(default_factory=Counter)
 
     def update(self, done: float, total: float, detail: str = "") -> None:
         self.state = (done, total, detail)
@@ -48,28 +51,35 @@ class _Activity:
     def __str__(self) -> str:
         done, total, detail = self.state
         percentage = f"{min(int(100 * done / total), 100)}%" if total else ""
-        figures = ", ".join(filter(None, (percentage, detail)))
+        counted = ", ".join(f"{number} {what}" for what, number in dict(self.counts).items())
+        figures = ", ".join(filter(None, (percentage, detail or counted)))
         return f"{self.label}: {figures}" if figures else self.label
+
+
+_activities: list[_Activity] = []
+"""The open activities, outermost first."""
+
+
+def _described() -> str:
+    return "; ".join(map(str, _activities.copy()))
 
 
 class _Log:
     """Writes a command's progress lines. Its thread starts with the first activity, which most commands never have."""
 
     def __init__(self, write: Callable[[str], None]) -> None:
-        self.activities: list[_Activity] = []
         self._write = write
         self._began = monotonic()
         self._ended = threading.Event()
         self._starting = threading.Lock()
         self._thread: threading.Thread | None = None
 
-    def add(self, activity: _Activity) -> None:
+    def start(self) -> None:
         with self._starting:
             if self._thread is None:
                 thread = threading.Thread(target=self._report, name="progress", daemon=True)
                 thread.start()
                 self._thread = thread
-        self.activities.append(activity)
 
     def close(self) -> None:
         self._ended.set()
@@ -78,7 +88,7 @@ class _Log:
 
     def _report(self) -> None:
         while not self._ended.wait(LINE_SECONDS - (monotonic() - self._began) % LINE_SECONDS):
-            if text := "; ".join(map(str, self.activities.copy())):
+            if text := _described():
                 self._write(f"Progress after {monotonic() - self._began:.0f} s: {text}")
 
 
@@ -120,20 +130,27 @@ def _write_line(text: str) -> None:
 
 @contextmanager
 def task(label: str) -> Iterator[Update]:
-    """An activity that only a log shows. Yields the function that updates it.
+    """An activity with no display of its own. Yields the function that updates it.
 
-    It is for work that prints its results meanwhile, or that consists of bars and clocks.
+    It is for library code, for work that prints its results meanwhile, and for work that consists of bars and clocks.
     """
+    if log := _log:
+        log.start()
     activity = _Activity(label)
-    log = _log
-    if log is None:
-        yield activity.update
-        return
-    log.add(activity)
+    _activities.append(activity)
     try:
         yield activity.update
     finally:
-        log.activities.remove(activity)
+        _activities.remove(activity)
+
+
+def count(number: int, what: str) -> None:
+    """Add to a counter of the innermost activity, if there is one, which is displayed as in "1200 keys read".
+
+    It is for code that serves many activities. An activity's own detail replaces the counters.
+    """
+    for activity in _activities[-1:]:
+        activity.counts[what] += number
 
 
 @contextmanager
@@ -143,6 +160,8 @@ def bar(label: str) -> Iterator[Update]:
         with task(label) as update_task:
             yield update_task
         return
+    import click  # lazily: the client library has activities too
+
     latest_detail = ""
     steps = range(STEPS)
     with click.progressbar(
@@ -162,59 +181,66 @@ def bar(label: str) -> Iterator[Update]:
 
 @contextmanager
 def clock(label: str) -> Iterator[Update]:
-    """An activity that shows the elapsed seconds, for work of unknown size. Yields the function that updates it.
-
-    A terminal's line is erased at the end.
-    """
-    if not sys.stderr.isatty():
-        with task(label) as update:
+    """An activity that shows the elapsed seconds, for work of unknown size. Yields the function that updates it."""
+    with task(label) as update:
+        if not sys.stderr.isatty():
             yield update
-        return
-    activity = _Activity(label)
-    began = monotonic()
-    ended = threading.Event()
-    status = StatusLine(sys.stderr)
+            return
+        began = monotonic()
+        ended = threading.Event()
+        line = Status()
 
-    def show() -> None:
-        while not ended.wait(1.0):
-            status.state(f"{activity} ... {monotonic() - began:.0f} s")
-        status.line("", end="")
+        def show() -> None:
+            while not ended.wait(1.0):
+                line.show(f"{_described()} ... {monotonic() - began:.0f} s")
+            line.erase()
 
-    thread = threading.Thread(target=show)
-    thread.start()
-    try:
-        yield activity.update
-    finally:
-        ended.set()
-        thread.join()
+        thread = threading.Thread(target=show)
+        thread.start()
+        try:
+            yield update
+        finally:
+            ended.set()
+            thread.join()
 
 
-class StatusLine:
-    """Displays a changing status text.
+@contextmanager
+def status(label: str) -> Iterator[Status]:
+    """An activity that describes itself in a changing text. A terminal's line is erased at the end."""
+    with task(label) as update:
+        line = Status(update)
+        try:
+            yield line
+        finally:
+            line.erase()
 
-    On a terminal, each text overwrites the previous one. A file gets a new line at most every LINE_SECONDS.
-    """
 
-    def __init__(self, file: TextIO) -> None:
-        self._file = file
-        self._terminal = file.isatty()
-        self._shown = ""
+class Status:
+    """A text that becomes an activity's detail through `update`. On a terminal, each text overwrites the last one."""
+
+    def __init__(self, update: Update | None = None) -> None:
+        self._update = update
+        self._is_terminal = sys.stderr.isatty()
+        self._drawn = ""
         self._next = 0.0
 
-    def state(self, text: str) -> None:
-        if text != self._shown and monotonic() >= self._next:
-            self.line(text, end="" if self._terminal else "\n")
-            self._shown = text
-            self._next = monotonic() + (0.1 if self._terminal else LINE_SECONDS)
+    def show(self, text: str, *, draws: bool = True) -> None:
+        """Replace the text. Without `draws`, a terminal does not get it."""
+        if self._update is not None:
+            self._update(0, 0, text)
+        if draws and self._is_terminal and text != self._drawn and monotonic() >= self._next:
+            print(_ERASE + text, end="", file=sys.stderr, flush=True)
+            self._drawn = text
+            self._next = monotonic() + _REDRAW_SECONDS
 
-    def line(self, text: str, end: str = "\n") -> None:
-        """Print `text` at once. On a terminal it overwrites the status, and stays visible if `end` is a newline."""
-        print(f"\r\x1b[K{text}" if self._terminal else text, end=end, file=self._file, flush=True)
-        self._shown = ""
+    def erase(self) -> None:
+        """Remove the text from a terminal, so that other output can take its line."""
+        if self._drawn:
+            print(_ERASE, end="", file=sys.stderr, flush=True)
+        self._drawn = ""
         self._next = 0.0
 
-    def end(self) -> None:
-        """Print a newline after the status on a terminal, so that other output starts on a new line."""
-        if self._terminal and self._shown:
-            print(file=self._file, flush=True)
-            self._shown = ""
+    def print(self, text: str) -> None:
+        """Print a line to standard output, where it stays."""
+        self.erase()
+        print(text, flush=True)

@@ -10,6 +10,7 @@ import click
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database
+from kvorum._shared.cli import progress
 from kvorum.ctl.backup.snapshot import open_snapshot
 from kvorum.ctl.base import go_format, passwords
 from kvorum.ctl.base.errors import Exit, Failure
@@ -172,13 +173,15 @@ def import_users(settings: Settings, filename: tuple[Path, ...]) -> None:
         roles, users = _auth_of(database)
     existed = 0
     refused = []
-    with settings.connected() as client:
+    with settings.connected() as client, progress.clock("Importing"):
         for name, permissions in roles.items():
+            progress.count(1, "roles")
             with suppress(errors.RoleExists):
                 client.add_role(name)
             for permission in permissions:
                 client.grant_permission(name, *permission)
         for name, user in users.items():
+            progress.count(1, "users")
             try:
                 if user.options.no_password or not user.password:  # without a hash, nobody can log in
                     client.add_user(name, no_password=True)

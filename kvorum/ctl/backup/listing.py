@@ -13,6 +13,7 @@ import click
 
 from kvorum._shared.backup import choice
 from kvorum._shared.backup.archive import Catalogue, Chain
+from kvorum._shared.cli import progress
 from kvorum.ctl.backup.options import opened
 from kvorum.ctl.base import go_format
 from kvorum.ctl.base.errors import Exit, Failure, warn
@@ -29,7 +30,7 @@ def list_chains(settings: Settings, location: str) -> None:
     ones. Warns of timelines that overlap in time."""
     printer = settings.printer()
     printer.refuse("protobuf", "fields")
-    with opened(location) as archive:
+    with opened(location) as archive, progress.clock("Listing the archive"):
         catalogue = archive.catalogue()
     if printer.format == "json":
         print(go_format.dumps(_as_json(catalogue)))

@@ -29,6 +29,7 @@ from typing import NamedTuple
 
 from kvorum._shared.backup import snapshot_file
 from kvorum._shared.bbolt import Damaged
+from kvorum._shared.cli import progress
 from kvorum._shared.filesystem import if_supported, remove_abandoned, sync_dir
 from kvorum.ctl.backup import rotated_files
 from kvorum.ctl.backup.rotated_files import Run, Setback
@@ -151,7 +152,8 @@ class Rotation:
         because it may have been cut off at a page boundary."""
         try:
             with open(path, "rb") as file:
-                snapshot_file.verified(file.fileno())
+                with progress.task("Verifying an earlier snapshot"):
+                    snapshot_file.verified(file.fileno())
                 return bool(snapshot_file.stored_checksum(file.fileno()))
         except (OSError, Damaged) as error:
             self._report(f"Cannot rely on {path}: {error}")

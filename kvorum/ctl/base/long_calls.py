@@ -24,7 +24,7 @@ PROBE_SECONDS = 0.5
 
 
 def call[T](settings: Settings, client: Client, request: api.Request[T], label: str) -> T:
-    """Send a request that may take long, and return its response. Meanwhile a terminal shows `label` and a clock."""
+    """Send a request that may take long, and return its response. Meanwhile `label` is reported as progress."""
     with progress.clock(label):
         if settings.has_command_timeout:
             return client.call(request)

@@ -157,7 +157,8 @@ def _own_prefix(
     try:
         yield own
     finally:
-        revision = _delete(client, own)
+        with progress.task("Deleting the test's keys"):
+            revision = _delete(client, own)
     cleanup = replace(settings, has_command_timeout=False)  # a timeout that is set is meant for the test's requests
     if auto_compact:
         print(f"Compacting with revision {revision}")

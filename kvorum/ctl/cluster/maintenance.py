@@ -124,8 +124,9 @@ def hashkv(settings: Settings, cluster: bool | None, rev: int) -> None:
     for one in chosen.all:
         try:
             with one.client(settings) as client:
-                response = long_calls.call(settings, client, api.hash_kv(rev), f"Hashing {one.endpoint}")
-            found.append(EndpointHash(settings.protocols.shown(one.endpoint), response))
+                shown = settings.protocols.shown(one.endpoint)
+                response = long_calls.call(settings, client, api.hash_kv(rev), f"Hashing {shown}")
+            found.append(EndpointHash(shown, response))
         except errors.KvorumError as error:
             last = error
             print(f"Failed to get the hash of endpoint {one.endpoint} ({error.text})", file=sys.stderr)
@@ -148,7 +149,8 @@ def defrag(settings: Settings, cluster: bool | None) -> None:
         error = ""
         try:
             with one.client(settings) as client:
-                long_calls.call(settings, client, api.defragment(), f"Defragmenting {one.endpoint}")
+                label = f"Defragmenting {settings.protocols.shown(one.endpoint)}"
+                long_calls.call(settings, client, api.defragment(), label)
         except errors.KvorumError as failure:
             failed = True
             error = failure.text

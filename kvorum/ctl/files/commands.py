@@ -83,7 +83,7 @@ def export(
         format = settings.write_out
     elif settings.write_out != format:
         settings.ignore_format()
-    with settings.connected() as client:
+    with settings.connected() as client, progress.task("Exporting"):
         keys = Export(client, prefix, revision_of(client, moment, "--rev"), with_leases=with_leases)
         try:
             sys.stdout.buffer.writelines(keys.parts(format))
@@ -177,14 +177,17 @@ def import_keys(
         with progress.clock("Planning"):
             plan.prepare(wanted, dry_run=dry_run)
         if not force:
-            _refuse_mistakes(plan, wanted, content.lists, whole=dry_run)
+            with progress.task("Checking the plan"):
+                _refuse_mistakes(plan, wanted, content.lists, whole=dry_run)
         # For --exit-code. `withheld` counts the file's keys that stay unwritten because they have a live lease. This
         # comes before skip_changes(), so that the keys that it skips still count as differences.
         differs = plan.remaining or plan.withheld
         record = ConflictRecord(plan, wanted, state_file)
         if skip_conflicts and not restart:
-            record.skip_changes()
-        _print_plan(out, plan, wanted, whole=dry_run, with_values=with_values)
+            with progress.clock("Looking for conflicts"):
+                record.skip_changes()
+        with progress.task("Listing the plan"):
+            _print_plan(out, plan, wanted, whole=dry_run, with_values=with_values)
         if dry_run:
             raise click.exceptions.Exit(DIFFERS if exit_code and differs else Exit.OK)
         if plan.remaining and not yes:

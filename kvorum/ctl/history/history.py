@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvorum._shared.cli import times
+from kvorum._shared.cli import progress, times
 from kvorum._shared.time_marks import BACK_MS
 from kvorum.core import browse
 from kvorum.core.browse import Version
@@ -62,7 +62,7 @@ def history(
     name = keys.key
     out = PagedOutput(settings, "versions")
     listing = _Versions(out, limit, full)
-    with archives.sources(settings, name, **archive) as (client, backup, live):
+    with archives.sources(settings, name, **archive) as (client, backup, live), progress.task("Reading the history"):
         if client is not None:
             listing.add_cluster(client, name, rev)
         # The archive is needed only if --limit is not reached, and the cluster is absent or has compacted versions.
@@ -77,13 +77,14 @@ def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int
     out = PagedOutput(settings, "changes")
     header = _history_line("REVISION", "TIME", "CHANGE", "VERSION", "KEY = VALUE")
     more = False
-    with settings.connected() as client:
+    with settings.connected() as client, progress.task("Reading the history"):
         # One byte more than is printed shows whether a value is cut.
         timeline = Timeline(client, prefix, revision, None if full or out.json else VALUE_BYTES + 1)
         for key, one in timeline:
             if limit and out.items == limit:
                 more = True
                 break
+            progress.count(1, "changes listed")
             if out.json:
                 out.item({"key": to_base64(key), **_version_json(one)})
             elif one.value is None:
@@ -173,6 +174,7 @@ class _Versions:
 
     def _print(self, one: Version) -> None:
         out = self._out
+        progress.count(1, "versions listed")
         self._oldest = one.revision
         if one.time is not None:
             # Versions come newest first, so their times must not rise, nor be in the future, beyond these tolerances.

@@ -77,6 +77,7 @@ def diff(
             announce(flag, moment.time)
     needs_present = last is None
     with archives.sources(settings, keys.start, needs_present=needs_present, **archive) as found, ExitStack() as stack:
+        stack.enter_context(progress.task("Comparing"))
         client = cast(SyncClient, found.client)  # the steps that read a backup do not use it
         old, new = sides = [Side(keys, found.backup, stack) for _ in ends]
         warn_once = functools.cache(warn)
@@ -232,9 +233,10 @@ def undo(
             ending.callback(begin_clean_up)
             if plan._selects_nothing:
                 raise _nothing_selected(out, keys, reverted, plan.revision)
-            if not force:
-                refuse_neighbours(plan, keys)
-            _print_plan(out, plan, keys, reverted, whole=dry_run, with_values=with_values)
+            with progress.task("Listing the plan"):
+                if not force:
+                    refuse_neighbours(plan, keys)
+                _print_plan(out, plan, keys, reverted, whole=dry_run, with_values=with_values)
             if not any(plan.counts.values()):
                 _mention_prefix(out, keys)
             if dry_run:

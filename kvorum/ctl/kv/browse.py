@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
 
 import click
 
@@ -43,8 +41,9 @@ def ls(settings: Settings, prefix: bytes, separator: bytes) -> None:
     A PREFIX without the trailing separator selects the key and the folder of that name or, if neither exists, the names
     that begin with it."""
     out = PagedOutput(settings, "names")
-    with settings.connected() as client:
+    with settings.connected() as client, progress.task("Listing"):
         for page in pages(client.call, browse.list_pages(prefix, separator, None)):
+            progress.count(len(page.names), "names")
             for name in page.names:
                 if out.json:
                     out.item(_name_json(name))
@@ -93,14 +92,15 @@ def du(settings: Settings, prefix: bytes, separator: bytes, limit: int, largest:
             out.row(_USAGE_HEADER, _usage_line(child, out.text(child.name)))
 
     # With --limit 0, the children are printed as they arrive, so there is no bar if they go to the terminal.
-    with settings.connected() as client, _bar(shown=bool(limit) or not sys.stdout.isatty()) as update:
+    activity = progress.bar if limit or not sys.stdout.isatty() else progress.task
+    with settings.connected() as client, activity("Reading") as update:
         found = client.du(
             prefix,
             separator=separator,
             limit=limit,
             largest=largest,
             on_child=None if limit else show,
-            progress=lambda keys, expected: update(keys if expected else 0, expected, f"{keys:,} keys"),
+            progress=lambda keys, expected: update(keys if expected else 0, expected, f"{keys} keys"),
         )
     for child in found.children:
         show(child)
@@ -112,10 +112,6 @@ def du(settings: Settings, prefix: bytes, separator: bytes, limit: int, largest:
         out.end(omitted=found.omitted, total=_usage_json(found.total), largest=keys, partial=found.partial, **whole)
     else:
         _print_summary(out, found)
-
-
-def _bar(*, shown: bool) -> AbstractContextManager[Callable[[float, float, str], None]]:
-    return progress.bar("Reading") if shown else nullcontext(lambda done, total, detail: None)
 
 
 _USAGE_HEADER = f"{'KEYS':>11}  {'LIVE':>8}  {'HISTORY':>8}  {'TOTAL':>8}  NAME"

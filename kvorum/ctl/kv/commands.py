@@ -15,6 +15,7 @@ import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
+from kvorum._shared.cli import progress
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.ctl.base import go_format, long_calls
@@ -210,15 +211,17 @@ def get(settings: Settings, words: tuple[bytes, ...], **options: Any) -> None:
         raise Failure(Exit.BAD_ARGS, "--count-only is only for `--write-out=fields`")
     printer = settings.printer(values_only=options["print_value_only"])
     printer.refuse("table")
-    with settings.connected() as client:
+    with settings.connected() as client, progress.task("Reading"):
         if not options["stream"]:
             printer.get(_call(client, Method.RANGE, request, pb.RangeResponse, idempotent=True))
         elif printer.format == "simple":
             for part in client.stream(request):
+                progress.count(len(part.kvs), "keys read")
                 printer.get(part)
         else:  # print one merged response; only the last chunk has the header
             whole = pb.RangeResponse()
             for part in client.stream(request):
+                progress.count(len(part.kvs), "keys read")
                 whole.MergeFrom(part)
             printer.get(whole)
 
@@ -259,7 +262,7 @@ def delete(settings: Settings, words: tuple[bytes, ...], **options: Any) -> None
         first, end = map(go_format.quote, words)
         warn(f"deleting all keys from {first} up to {end} in {RANGE_PAUSE_SECONDS} s. --range skips this pause")
         time.sleep(RANGE_PAUSE_SECONDS)
-    with settings.connected() as client:
+    with settings.connected() as client, progress.task("Deleting"):
         printer.delete(_call(client, Method.DELETE_RANGE, request, pb.DeleteRangeResponse))
 
 
@@ -333,7 +336,7 @@ def txn_command(settings: Settings, interactive: bool) -> None:
             print(line, flush=True)
 
     request = read_txn(_stdin_lines(), prompt)
-    with settings.connected() as client:
+    with settings.connected() as client, progress.task("Running the transaction"):
         idempotent = txn.reads_only(request)
         printer.txn(_call(client, Method.TXN, request, pb.TxnResponse, idempotent=idempotent))
 
@@ -359,7 +362,8 @@ def compaction(settings: Settings, words: tuple[bytes, ...], physical: bool) -> 
         if physical:
             long_calls.call(settings, client, request, "Compacting")
         else:
-            client.call(request)
+            with progress.clock("Compacting"):
+                client.call(request)
     print(f"compacted revision {revision}")
 
 

@@ -74,25 +74,21 @@ def grep(
 
 
 def _with_progress(search: Search) -> Generator[list[Match]]:
-    """Yield the search's non-empty lists of matches. Meanwhile, a terminal shows how many keys have been searched."""
-    status = progress.StatusLine(sys.stderr) if sys.stderr.isatty() else None
+    """Yield the search's non-empty lists of matches. Meanwhile, report how many keys have been searched."""
     try:
-        for matches in search.pages():
-            if matches:
-                if status:
-                    status.line("", end="")
-                yield matches
-            # The reader of a pipe may still be printing the matches to the same terminal.
-            if status and (not matches or sys.stdout.isatty() or sys.stdout.seekable()):
-                status.state(f"Searched {search.searched:,} keys")
+        with progress.status("Searching") as status:
+            for matches in search.pages():
+                if matches:
+                    status.erase()
+                    yield matches
+                # The reader of a pipe may still be printing the matches to the same terminal.
+                is_free = not matches or sys.stdout.isatty() or sys.stdout.seekable()
+                status.show(f"Searched {search.searched} keys", draws=is_free)
     except errors.Compacted as error:
         if not search.searched:
             raise
         text = f"revision {search.revision} was compacted during the search, so the result is incomplete"
         raise Failure(Exit.ERROR, f"{error.text}: {text}. Search again at a newer revision") from None
-    finally:
-        if status:
-            status.line("", end="")
 
 
 def _print(out: PagedOutput, matches: list[Match], shown: Callable[[bytes], str]) -> None:

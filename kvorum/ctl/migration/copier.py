@@ -279,9 +279,9 @@ class Copier:
     def progress(self) -> str:
         """A progress line for the user."""
         if self.position.next is not None:
-            return f"Copied {max(0, self.keys - self.left):,} of {self.keys:,} keys"
+            return f"Copied {max(0, self.keys - self.left)} of {self.keys} keys"
         behind = self.leases.source_revision - self.position.revision
-        return f"{behind:,} revisions behind" if behind > 0 else f"In sync at revision {self.position.revision}"
+        return f"{behind} revisions behind" if behind > 0 else f"In sync at revision {self.position.revision}"
 
     def behind(self, revision: int) -> bool:
         """Whether the target lacks something that the source had at this revision."""

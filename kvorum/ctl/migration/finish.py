@@ -78,7 +78,7 @@ class _Writes:
         than PATIENCE_SECONDS."""
         if not self._counts:
             return f"Checking that no program uses {self._name}"
-        named = ", ".join(f"{key[:200]!r} ({count:,}x)" for key, count in self._counts.most_common(NAMED_MAX))
+        named = ", ".join(f"{key[:200]!r} ({count}x)" for key, count in self._counts.most_common(NAMED_MAX))
         text = f"{self._name} is still being written: {named}" + (", ..." if len(self._counts) > NAMED_MAX else "")
         if self._overdue:
             raise Stop(f"cannot finish: {text}. Stop the programs that write these keys, and run the command again")
@@ -161,7 +161,7 @@ def _compare(copier: Copier, show: Callable[[str], None]) -> Report | None:
         copier.keep_leases()
         if copier.position != position:  # a lease was lost, so keys are being copied again
             return None
-        show(f"Comparing: {keys:,} of {keys + piece.left - len(piece.source):,} keys")
+        show(f"Comparing: {keys} of {keys + piece.left - len(piece.source)} keys")
     leases = copier.leases.listed()
     copier.leases.grant(leases)  # including any that were granted just now
     differences += _leases(copier, leases)

@@ -6,7 +6,6 @@ kvorum.ctl.migration.copier explains how it works and why it can be interrupted 
 from __future__ import annotations
 
 import secrets
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -15,7 +14,7 @@ from time import monotonic
 import click
 
 from kvorum import errors
-from kvorum._shared.cli.progress import StatusLine
+from kvorum._shared.cli import progress
 from kvorum.core.client_urls import Tls
 from kvorum.core.hello import KeyRefused
 from kvorum.ctl.base import plans
@@ -147,31 +146,27 @@ def migrate(
         etcd = Etcd(urls, tls, login, settings.dial_timeout)
     except ValueError as error:
         raise Failure(Exit.BAD_ARGS, str(error)) from None
-    display = StatusLine(sys.stdout)
     with closing(etcd), settings.connected() as client:
         own = Kvorum(client, ",".join(settings.endpoints))
         begin, end = (etcd, own) if source else (own, etcd)
         try:
             copiers = _prepare(
-                begin, end, prefix, display, overwrite=overwrite, yes=yes, finishing=finishing, from_etcd=bool(source)
+                begin, end, prefix, overwrite=overwrite, yes=yes, finishing=finishing, from_etcd=bool(source)
             )
-            reports = _run(copiers, overwrite, finishing, quiet_period, display)
+            with progress.status("Migrating") as display:
+                reports = _run(copiers, overwrite, finishing, quiet_period, display)
         except Stop as stop:
             raise Failure(Exit.ERROR, str(stop)) from None
-        finally:
-            display.end()
         leases = [copier.leases for copier, report in zip(copiers, reports, strict=True) if report.leases]
-        try:
+        with progress.status("Holding the leases") as display:
             with _until_ctrl_c():
                 for report in reports:
                     found = f"{report.keys:,} keys, {report.leases:,} leases, hash {report.hash}"
-                    display.line(f"Equal at revision {report.revision}: {found}")
+                    display.print(f"Equal at revision {report.revision}: {found}")
                 if leases:
                     _hold(leases, hold, display)
             if leases:
                 _release(leases, display)
-        finally:
-            display.end()
 
 
 @contextmanager
@@ -199,7 +194,6 @@ def _prepare(
     source: Store,
     target: Store,
     prefix: bytes,
-    display: StatusLine,
     *,
     overwrite: bool,
     yes: bool,
@@ -217,15 +211,17 @@ def _prepare(
         selected = " and ".join(named(keys.prefix) for keys in ranges)
         if finishing and not any(count_keys(source, keys.prefix) for keys in ranges):
             raise Stop(f"nothing was changed: {source.name} has no key in {selected}. Check the URL and the prefix")
-        display.line(f"Copying {source.name} to {target.name}: {selected}")
+        print(f"Copying {source.name} to {target.name}: {selected}", flush=True)
         if overwrite:
-            overwrite_plan.approve(source, target, ranges, display, yes=yes)
+            overwrite_plan.approve(source, target, ranges, yes=yes)
     except (errors.Unavailable, errors.Ambiguous, KeyRefused) as error:
         raise Failure(Exit.BAD_CONNECTION, error.text) from None
     return copiers
 
 
-def _run(copiers: list[Copier], overwrite: bool, finishing: bool, quiet: float, display: StatusLine) -> list[Report]:
+def _run(
+    copiers: list[Copier], overwrite: bool, finishing: bool, quiet: float, display: progress.Status
+) -> list[Report]:
     """Run the copiers. With `finishing`, finish one after the other, and return their reports. Otherwise follow changes
     for ever.
 
@@ -236,7 +232,7 @@ def _run(copiers: list[Copier], overwrite: bool, finishing: bool, quiet: float, 
 
     def show_and_renew(text: str) -> None:
         """Show the status of finish(), which calls this often, and keep the leases of finished ranges alive."""
-        display.state(text)
+        display.show(text)
         for finished in copiers[: len(reports)]:
             finished.leases.renew()
 
@@ -250,13 +246,13 @@ def _run(copiers: list[Copier], overwrite: bool, finishing: bool, quiet: float, 
                     copier.step(0 if copying else STEP_SECONDS / len(copiers))
                 if not copied and all(copier.position.next is None for copier in copiers):
                     copied = True
-                    display.line("All keys are copied. Following changes")
-                display.state((copying or copiers)[0].progress())
+                    display.print("All keys are copied. Following changes")
+                display.show((copying or copiers)[0].progress())
             for copier in unfinished:
-                reports.append(finish(copier, show_and_renew, quiet, display.line))
+                reports.append(finish(copier, show_and_renew, quiet, display.print))
                 copier.close()
         except (errors.Unavailable, errors.Ambiguous, KeyRefused) as error:
-            display.state(f"Interrupted: {error.text}")
+            display.show(f"Interrupted: {error.text}")
             time.sleep(RETRY_SECONDS)
         finally:
             for copier in unfinished:
@@ -264,23 +260,25 @@ def _run(copiers: list[Copier], overwrite: bool, finishing: bool, quiet: float, 
     return reports
 
 
-def _hold(leases: list[Leases], seconds: float, display: StatusLine) -> None:
+def _hold(leases: list[Leases], seconds: float, display: progress.Status) -> None:
     """Renew the copied leases at the target for `seconds`, which gives their clients time to move there.
 
     If a lease expires anyway, that is reported, and the others are still renewed.
     """
     end = monotonic() + seconds
     reported = 0
+    if seconds > 0:
+        display.print(f"Move the clients now. Their leases are kept alive for {seconds:.0f} s, or until Ctrl-C")
     while (left := end - monotonic()) > 0:
-        display.state(f"Move the clients now. Their leases are kept alive for {left:.0f} s, or until Ctrl-C")
+        display.show(f"{left:.0f} s left")
         try:
             for group in leases:
                 group.renew()
         except (errors.Unavailable, errors.Ambiguous, KeyRefused) as error:
-            display.line(error.text)
+            display.print(error.text)
         if len(_expired(leases)) > reported:
             reported = len(_expired(leases))
-            display.line(f"{reported:,} leases have expired at the target, with their keys")
+            display.print(f"{reported:,} leases have expired at the target, with their keys")
         time.sleep(min(left, STEP_SECONDS))
 
 
@@ -288,7 +286,7 @@ def _expired(leases: list[Leases]) -> list[int]:
     return sorted({id for group in leases for id in group.expired})
 
 
-def _release(leases: list[Leases], display: StatusLine) -> None:
+def _release(leases: list[Leases], display: progress.Status) -> None:
     """Renew all leases for the last time.
 
     Raises:
@@ -306,7 +304,7 @@ def _release(leases: list[Leases], display: StatusLine) -> None:
                 raise Failure(Exit.ERROR, text) from None
             time.sleep(RETRY_SECONDS)
     if revoked := {id for group in leases for id in group.revoked}:
-        display.line(f"Clients of the target have revoked {len(revoked):,} leases")
+        display.print(f"Clients of the target have revoked {len(revoked):,} leases")
     if ids := _expired(leases):
         listed = ", ".join(f"{id:x}" for id in ids[:NAMED_MAX]) + (", ..." if ids[NAMED_MAX:] else "")
         raise Failure(
@@ -315,4 +313,4 @@ def _release(leases: list[Leases], display: StatusLine) -> None:
             "client has moved yet, delete this migration's key under kvorum/migration/ in the target, and run the "
             "command again with --overwrite",
         )
-    display.line("The leases are not kept alive any more")
+    display.print("The leases are not kept alive any more")

@@ -22,6 +22,7 @@ import click
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import is_outage
+from kvorum._shared.cli import progress
 from kvorum.core.client_urls import Tls
 from kvorum.ctl.base import passwords
 from kvorum.ctl.base.errors import Exit, Failure
@@ -143,8 +144,10 @@ class Mirror:
         """Copy all keys. Returns the revision at which they were read."""
         key, end = txn.prefix_range(self._prefix)
         revision = self._source.get_response(key, count_only=True).header.revision
-        for part in self._parts(pb.RangeRequest(key=key, range_end=end, revision=revision)):
-            self._write([txn.put(self._renamed(kv.key), kv.value)] for kv in part.kvs)
+        with progress.task("Copying"):
+            for part in self._parts(pb.RangeRequest(key=key, range_end=end, revision=revision)):
+                self._write([txn.put(self._renamed(kv.key), kv.value)] for kv in part.kvs)
+                progress.count(len(part.kvs), "keys")
         return revision
 
     def _parts(self, request: pb.RangeRequest) -> Iterator[pb.RangeResponse]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.cli.progress import StatusLine
+from kvorum._shared.cli import progress
 from kvorum._shared.printable import printable
 from kvorum.ctl.base import advice, plans
 from kvorum.ctl.base.errors import Exit, Failure
@@ -16,30 +16,32 @@ from kvorum.undo.selection import Selection
 from kvorum.wire import Method
 
 
-def approve(source: Store, target: Store, ranges: list[Range], display: StatusLine, *, yes: bool) -> None:
+def approve(source: Store, target: Store, ranges: list[Range], *, yes: bool) -> None:
     """Return if the copy destroys nothing, or if the user agrees. Otherwise raise Failure."""
     revision = target.call(Method.RANGE, pb.RangeRequest(key=KEY)).header.revision
     plan: list[Loss] = []
     for keys in ranges:
-        lost = list(losses(source, target, keys))
+        with progress.clock("Planning"):
+            lost = list(losses(source, target, keys))
         if lost:
             _refuse_slips(source, keys, lost)
         plan += lost
     if not plan:
         return
-    _show(plan, target, display)
+    _show(plan, target)
     if yes:
         return
     plans.confirm()
     # The question may have waited for long. Only the source's changes of that time belong to the copy.
     planned = {loss.key for loss in plan}
-    for keys in ranges:
-        for loss in losses(source, target, keys):
-            if loss.key not in planned and loss.mod_revision > revision:
-                raise Failure(
-                    Exit.ERROR,
-                    f"nothing was changed: the target's key {printable(loss.key)} was written after the plan",
-                )
+    with progress.clock("Checking the plan"):
+        for keys in ranges:
+            for loss in losses(source, target, keys):
+                if loss.key not in planned and loss.mod_revision > revision:
+                    raise Failure(
+                        Exit.ERROR,
+                        f"nothing was changed: the target's key {printable(loss.key)} was written after the plan",
+                    )
 
 
 def _refuse_slips(source: Store, keys: Range, lost: list[Loss]) -> None:
@@ -60,14 +62,14 @@ def _refuse_slips(source: Store, keys: Range, lost: list[Loss]) -> None:
         )
 
 
-def _show(plan: list[Loss], target: Store, display: StatusLine) -> None:
-    display.line(f"Plan for the keys of {target.name}:")
+def _show(plan: list[Loss], target: Store) -> None:
+    print(f"Plan for the keys of {target.name}:")
     totals = []
     for action in ("update", "delete"):
         keys = [loss.key for loss in plan if loss.action == action]
         for key in keys[: plans.SHOWN_KEYS]:
-            display.line(f"  {action} {printable(key)}")
+            print(f"  {action} {printable(key)}")
         if len(keys) > plans.SHOWN_KEYS:
-            display.line(f"  ... and {len(keys) - plans.SHOWN_KEYS} more")
+            print(f"  ... and {len(keys) - plans.SHOWN_KEYS} more")
         totals.append(f"{len(keys)} to {action}")
-    display.line(f"{', '.join(totals)}. The source's other keys and its later changes are copied too.")
+    print(f"{', '.join(totals)}. The source's other keys and its later changes are copied too.", flush=True)

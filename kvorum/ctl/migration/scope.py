@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
+from kvorum._shared.cli import progress
 from kvorum._shared.printable import printable
 from kvorum.ctl.migration.copier import Position, Stop
 from kvorum.ctl.migration.pages import Pages, same
@@ -124,4 +125,5 @@ def losses(source: Store, target: Store, keys: Range) -> Iterator[Loss]:
                 yield Loss("delete", key, kv.mod_revision)
             elif kv.mod_revision > keys.left_at and not same(kv, piece.source[key]):
                 yield Loss("update", key, kv.mod_revision)
+        progress.count(len(piece.target), "keys compared")
         start = piece.next

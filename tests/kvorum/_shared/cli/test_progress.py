@@ -11,6 +11,7 @@ import threading
 
 import pytest
 
+from kvorum import errors
 from kvorum._shared.cli import progress
 from tests.kvorum.fake import FakeNode
 from tests.support.ctl import ctl
@@ -112,3 +113,63 @@ def test_a_full_log_does_not_fail_the_command() -> None:
     """
     with open("/dev/full", "w") as full:
         assert subprocess.run([sys.executable, "-c", program], stderr=full, check=False).returncode == 0
+
+
+def test_counts_go_to_the_innermost_activity(log: io.StringIO, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stderr", log)
+    progress.count(5, "keys read")
+    with progress.logged(), progress.clock("Planning"), progress.task("Comparing"):
+        progress.count(1000, "keys read")
+        progress.count(200, "keys read")
+        eventually(lambda: " s: Planning; Comparing: 1200 keys read\n" in log.getvalue())
+
+
+def test_a_status_changes_one_line_of_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "_REDRAW_SECONDS", 0)
+    monkeypatch.setattr(sys, "stderr", terminal := Terminal())
+    monkeypatch.setattr(sys, "stdout", terminal)
+    with progress.status("Migrating") as status:
+        status.show("one")
+        status.show("two")
+        status.print("copied")
+        status.show("in sync")
+    assert terminal.getvalue().split("\r\x1b[K") == ["", "one", "two", "copied\n", "in sync", ""]
+
+
+def test_a_status_stays_out_of_standard_output(log: io.StringIO, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stderr", log)
+    monkeypatch.setattr(sys, "stdout", output := io.StringIO())
+    with progress.logged(), progress.status("Migrating") as status:
+        status.show("in sync")
+        status.print("copied")
+        eventually(lambda: " s: Migrating: in sync\n" in log.getvalue())
+    assert output.getvalue() == "copied\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "label"),
+    [
+        ("del --prefix a", "Deleting"),
+        ("get --prefix a", "Reading"),
+        ("ls", "Listing"),
+        ("export", "Exporting"),
+        ("diff --from 1", "Comparing"),
+        ("history a", "Reading the history"),
+        ("undo a --to-revision 1 --dry-run", "Planning"),
+        ("compaction 1", "Compacting"),
+        ("defrag", "Defragmenting"),
+    ],
+)
+def test_a_command_reports_while_it_waits(monkeypatch: pytest.MonkeyPatch, command: str, label: str) -> None:
+    monkeypatch.setattr(progress, "LINE_SECONDS", 0.01)
+    lines: list[str] = []
+    monkeypatch.setattr(progress, "_write_line", lines.append)
+
+    def refuse_after_a_line(_: object) -> errors.KvorumError:
+        eventually(lambda: lines)
+        return errors.PermissionDenied()
+
+    with FakeNode(refuse_after_a_line) as node:
+        code, output, _ = ctl(f"--endpoints={node.address}", "--command-timeout=60s", *command.split())
+    assert (code, output) == (1, b"")
+    assert f" s: {label}" in lines[0]
