@@ -30,11 +30,12 @@ def change(kind, id, url="", **more):
     return b"\x10%c\x18%c\x22%c%b" % (kind, id, len(context), context)
 
 
-def members(stored, changes, *, is_whole=True, applied=100, committed=100):
+def members(stored, changes, *, is_whole=True, base=None, applied=100, committed=100):
     """Member 1 at the URL `a` has founded the cluster with entry 1."""
     logged = enumerate([change(ADD, 1, "a"), *changes], 1)
     entries = [Entry(position, CONF_CHANGE, data) for position, data in logged]
-    result = etcd_members.replay(stored, entries, is_whole=is_whole, applied=applied, committed=committed)
+    base = base or (etcd_members.BEGINNING if is_whole else None)
+    result = etcd_members.replay(stored, entries, base, applied=applied, committed=committed)
     return {id: url for id, (_, (url,)) in result.items()}
 
 
@@ -84,3 +85,9 @@ def test_a_removal_counts_only_once_it_is_committed():
     changes = [change(ADD, 2, "b"), change(REMOVE, 2)]
     assert members(Stored({1: "a", 2: "b"}), changes, applied=2, committed=2) == {1: "a", 2: "b"}
     assert members(Stored({1: "a", 2: "b"}), changes, applied=2, committed=3) == {1: "a"}
+
+
+def test_former_members_in_the_database_do_not_count_beside_a_snapshot():
+    base = etcd_members.Base(2, {1: etcd_members.Member("one", ["b"], is_learner=False)}, set())
+    changes = [change(UPDATE, 1, "b"), change(ADD, 2, "c")]
+    assert members(Stored({1: "a", 2: "c", 9: "c"}), changes, base=base) == {1: "b", 2: "c"}

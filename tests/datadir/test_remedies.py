@@ -33,7 +33,7 @@ def refusal(monkeypatch: pytest.MonkeyPatch, settings: dict[str, str], own: int,
     """What a node says about member `own` of an etcd whose members have these names."""
     members = {id: (name, [URLS[id]]) for id, name in enumerate(names, 1)}
     state = State(0xC1, own, members, 9, 8, has_wal=True, missing="", has_v2_keys=False, is_restore=False)
-    monkeypatch.setattr(etcd_data, "_checked_state", lambda files: state)
+    monkeypatch.setattr(etcd_data, "_stopped_state", lambda files: state)
     with pytest.raises(etcd_files.Refused) as caught:
         etcd_data.adoptable(resolve(settings))
     return str(caught.value)

@@ -9,7 +9,9 @@ node refuses to start and names the remedy.
 The *receipt* is a file in which a member records which data of etcd it has imported or replaced.
 
 The databases of a larger cluster's members differ, and all must import the same one, so that takes an operator. An
-explicit restore beside etcd's files replaces their data on purpose, and therefore enters it into the receipt too.
+explicit restore beside etcd's files replaces their data, and therefore enters it into the receipt too. It is refused
+if its source lacks a write that this member of etcd may have acknowledged. So a source that every member accepts has
+every acknowledged write.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
-from cluster.datadir import access, container, places
+from cluster.datadir import access, places
 from cluster.datadir.etcd import etcd_files, etcd_receipt, import_command
 from cluster.datadir.etcd.etcd_files import DATABASE, Files, Refused
 from cluster.datadir.etcd.etcd_receipt import EMPTY, UNREADABLE, Data, Receipt
@@ -35,17 +37,20 @@ from storage.log.configuration import MEMBERS_MAX
 
 if TYPE_CHECKING:
     from cluster.datadir.etcd.etcd_state import State
+    from kvorum._shared.bbolt import Database
 
 
 # ---- before an import
 
 
-def adoptable(config: NodeConfig) -> Owner:
+def adoptable(config: NodeConfig, state: State | None = None) -> Owner:
     """Check that etcd's files in the data directory can be imported automatically, and return the identity of their
-    member. Raises Refused, with the remedy, and OSError."""
+    member. `state` is theirs, if it has been read already. Raises Refused, with the remedy, and OSError."""
     data = Path(config.data_dir)
     files = etcd_files.find(data / DATABASE, config.wal_dir)
-    state = _checked_state(files)
+    state = state or _stopped_state(files)
+    if not import_command.has_peers(state):  # otherwise another member's database may have what this one lacks
+        _check_complete(files, state)
     if not state.has_wal:
         reason = "its WAL is missing or incomplete. If etcd ran with --wal-dir, give the same"
     elif state.member_id not in state.members:  # its data is outdated, and must not become a second cluster
@@ -53,12 +58,8 @@ def adoptable(config: NodeConfig) -> Owner:
             f"{data} holds the data of a member that etcd has removed from its cluster, or had not added yet. Import "
             f"the data of another member instead. To start without this data, {_start_without(files, config)}"
         )
-    elif len(state.members) > 1 and not state.is_restore:
-        reason = "it is not the only member of its cluster"
-    elif state.has_v2_keys:
-        reason = "it has keys of the v2 API, which an import leaves behind"
-    elif len(state.members) > MEMBERS_MAX:
-        reason = f"it has {len(state.members)} members; a cluster has at most {MEMBERS_MAX}"
+    elif obstacles := list(_obstacles(state)):
+        reason = ", and ".join(obstacles)
     elif config.peers and not state.is_restore:  # it would serve old data beside the cluster that it is to join
         raise Refused(
             f"{data} holds the data of an etcd with a single member, but --initial-cluster has others. To import it, "
@@ -74,6 +75,16 @@ def adoptable(config: NodeConfig) -> Owner:
     raise Refused(import_needed(data, reason, config, state))
 
 
+def _obstacles(state: State) -> Iterator[str]:
+    """Yield each reason in etcd's data why an import takes an operator."""
+    if len(state.members) > 1 and not state.is_restore:
+        yield "it is not the only member of its cluster"
+    if state.has_v2_keys:
+        yield "it has keys of the v2 API, which an import leaves behind"
+    if len(state.members) > MEMBERS_MAX:
+        yield f"it has {len(state.members)} members; a cluster has at most {MEMBERS_MAX}"
+
+
 @contextlib.contextmanager
 def checked_source(database: Path, wal_dir: str) -> Iterator[None]:
     """Guard an explicit import: if `database` is in a directory of etcd, check that it is complete, and lock etcd out
@@ -84,51 +95,121 @@ def checked_source(database: Path, wal_dir: str) -> Iterator[None]:
         return
     files = etcd_files.find(database, "")
     with files.locked():
-        if not _checked_state(files if files.wal else etcd_files.find(database, wal_dir)).has_wal:
+        files = files if files.wal else etcd_files.find(database, wal_dir)
+        state = _stopped_state(files)
+        _check_complete(files, state)
+        if not state.has_wal:
             log.warn(f"etcd's WAL for {database} was not found. If etcd was killed, its latest writes may be missing")
         yield
 
 
-def _checked_state(files: Files) -> State:
-    """Read the state of etcd's files. Raises Refused if they are in use or damaged, or if the WAL has a change that the
-    database lacks."""
+def check_not_older(source: Database, name: str, config: NodeConfig) -> None:
+    """Guard an explicit import: check that `source`, the database in the file `name`, has every write of the etcd whose
+    data it replaces. Raises Refused, OSError, and Damaged for the source."""
+    from cluster.datadir.etcd import etcd_history
+    from kvorum._shared.bbolt import Damaged
+
+    for database in _databases(config, places.alternatives(Path(config.data_dir), config.name)):
+        if database.resolve() == Path(name).resolve():
+            continue
+        try:
+            files = etcd_files.find(database, config.wal_dir)
+            if shortfall := _shortfall(source, files):
+                raise Refused(_not_replaceable(name, shortfall, files, config))
+        except (Damaged, PermissionError) as error:  # a snapshot is the remedy for such files
+            etcd_history.revision(source)  # raises if the damage is the source's
+            log.warn(f"cannot tell whether {name} has all writes of the etcd in {database.parents[1]}: {error}")
+
+
+def _shortfall(source: Database, files: Files) -> str:
+    """Why `source` lacks a write that the member with these files may have acknowledged, and which file to take
+    instead; "" if it lacks none. Raises Refused while etcd runs, Damaged and OSError."""
+    from cluster.datadir.etcd import etcd_history, etcd_state  # loads protobuf
+    from kvorum._shared.backup import snapshot_file
+
+    with files.locked() as file:
+        own = snapshot_file.database(file)
+        if difference := etcd_history.difference(source, own):
+            return (
+                f"{difference}. Take etcd's {DATABASE} instead, from the member whose node prints the highest index if "
+                "there are several"
+            )
+        # Revisions do not show leases, users, or writes that only the WAL has.
+        state = etcd_state.read(files, own)
+        if etcd_state.is_empty(state, own):
+            return ""
+        if not state.has_wal:
+            log.warn(f"etcd's WAL for {files.database} was not found, so only the keys were compared")
+            return ""
+        if etcd_history.shares_log(source, own):
+            with_source = etcd_state.read(files, source)
+        elif etcd_history.revision(source) == etcd_history.revision(own):
+            with_source = state  # it lacks the same writes
+        else:  # a cluster that has imported or restored this data has gone on from it
+            return ""
+        if not with_source.needed:
+            if with_source.missing:
+                log.warn(
+                    f"{with_source.missing} in etcd's WAL is left out, because this member has not acknowledged it. "
+                    "Start the nodes only when every member has accepted the same file"
+                )
+            return ""
+        if not state.needed and etcd_state.content_id(source) == etcd_state.content_id(own):
+            return ""  # only its index is lower, as after a restore
+    catch_up = f". If there is none: {import_command.catch_up(state)}" if state.needed else ""
+    return (
+        f"is older: it lacks {with_source.missing}, which etcd may have acknowledged. Take the {DATABASE} of a member "
+        f"whose node prints an index of at least {with_source.needed}{catch_up}"
+    )
+
+
+def _not_replaceable(name: str, shortfall: str, files: Files, config: NodeConfig) -> str:
+    """The refusal for the file `name`, which has this `shortfall` against etcd's files."""
+    member = files.database.parents[1]
+    keep = "keep it elsewhere, and " if Path(name).resolve().is_relative_to(member.resolve()) else ""
+    return (
+        f"{name} cannot replace the data of the etcd in {member}, because it {shortfall}. All members need the same "
+        "file: where a restore has succeeded, move everything but `member` out of the data directory, and repeat it. "
+        f"To restore this file anyway, and lose etcd's other writes, {keep}{_start_without(files, config)}"
+    )
+
+
+def _stopped_state(files: Files) -> State:
+    """Read the state of etcd's files. Raises Refused if they are in use or damaged."""
     from cluster.datadir.etcd import etcd_state  # loads protobuf
     from kvorum._shared.backup import snapshot_file
     from kvorum._shared.bbolt import Damaged
 
-    holder = f"{files.database.parents[1]} holds the data of an etcd"
     try:
         with files.locked() as file:
             database = snapshot_file.database(file)
             try:
-                state = etcd_state.read(files, database)
+                return etcd_state.read(files, database)
             except Damaged as damage:
-                raise Refused(f"{holder} that is damaged: {damage}. {_discard(files)}") from damage
+                raise Refused(f"{_holder(files)} that is damaged: {damage}. {_discard(files)}") from damage
     except Damaged as damage:
-        raise Refused(f"{holder} whose database is damaged: {damage}. Restore a snapshot") from damage
+        raise Refused(f"{_holder(files)} whose database is damaged: {damage}. Restore a snapshot") from damage
+
+
+def _check_complete(files: Files, state: State) -> None:
+    """Raise Refused if the WAL has a change that the database lacks."""
     if state.missing:
         raise Refused(
-            f"{holder} whose WAL is ahead of its database: {files.database} lacks {state.missing}, which etcd may have "
-            f"acknowledged. {_catch_up(state)}. Then try again. {_discard(files)}"
+            f"{_holder(files)} whose WAL is ahead of its database: {files.database} lacks {state.missing}, which etcd "
+            f"may have acknowledged. {import_command.catch_up(state)}. Then try again. {_discard(files)}"
         )
-    return state
 
 
-def _catch_up(state: State) -> str:
-    """The remedy that makes etcd apply its whole WAL to its database."""
-    program = "etcd from its own image" if container.in_image() else "etcd"  # in this image, `etcd` is kvorum
-    where = "on this data" if len(state.members) == 1 else "on this member and on the others"
-    return (
-        f"Stop etcd's clients, start {program} {where}, wait until it is healthy, and stop it with SIGTERM. With "
-        "etcd 3.4, put any key before you stop it"
-    )
+def _holder(files: Files) -> str:
+    return f"{files.database.parents[1]} holds the data of an etcd"
 
 
 def _discard(files: Files) -> str:
     """The remedy that imports the database alone, without the writes that only the WAL has."""
     return (
-        f"If etcd can no longer run, copy {files.database} to another directory{access.where_to_act(files.database)}. "
-        "`kvorum snapshot restore --skip-hash-check` accepts that copy, which can lack the latest writes"
+        f"If etcd can no longer run, copy {files.database} to another directory, and move `member` out of "
+        f"{files.database.parents[2]}{access.where_to_act(files.database)}. `kvorum snapshot restore "
+        "--skip-hash-check` accepts that copy, which can lack the latest writes"
     )
 
 
@@ -155,7 +236,7 @@ def import_needed(directory: Path, reason: str, config: NodeConfig, state: State
 
 def _start_without(files: Files, config: NodeConfig) -> str:
     """The advice on which of etcd's files to move away, so that the node starts empty instead of importing them."""
-    data = Path(config.data_dir)
+    data = files.database.parents[2]
     wal = Path(config.wal_dir)
     moved = f"`member` out of {data}"
     if not wal.is_relative_to(data / "member") and any(path.parent == wal for path in files.wal):

@@ -44,6 +44,19 @@ class Files(NamedTuple):
         stats = (path.stat() for path in (self.database, *self.wal))
         return " ".join(f"{stat.st_size}:{stat.st_mtime_ns}:{stat.st_ino}" for stat in stats)
 
+    def is_in_use(self) -> bool:
+        """Whether etcd or etcdutl has the database's lock. Raises OSError."""
+        try:
+            with self.locked():
+                return False
+        except Refused:
+            return True
+
+    def is_wal_closed(self) -> bool:
+        """Whether etcd has closed its WAL, as it does when SIGTERM stops it. While the WAL is open, etcd keeps a
+        preallocated file beside it, which remains after a kill or a crash. Raises OSError."""
+        return bool(self.wal) and _PREALLOCATED.isdisjoint(os.listdir(self.wal[0].parent))
+
     @contextmanager
     def locked(self) -> Iterator[int]:
         """Yield a descriptor of the database while holding bbolt's lock, so that etcd cannot start. Raises Refused if

@@ -1,4 +1,13 @@
-"""The members of an etcd, from its database and the membership changes in its WAL.
+"""The members of an etcd, from its newest Raft snapshot and the membership changes in its WAL.
+
+    etcd 3.4, 3.5   list the members of the v2 store, which a file TERM-INDEX.snap has. They write the database's bucket
+                    `members` too, but never read it, and it can be wrong: the restore of 3.4 leaves the former members
+                    in it, and early releases of 3.5 do not update a member's name or URLs.
+    etcd 3.6, 3.7   list that bucket, former members included, and copy it into the v2 store of each such file.
+    all versions    replicate only to the IDs in Raft's configuration, which that file has too.
+
+So the changes are applied to those members of the v2 store that are in Raft's configuration. If the WAL is read from
+its beginning, they are applied to an empty cluster instead. The bucket is the starting point only if both are missing.
 
 etcd logs a change first, and validates it when it applies it (RaftCluster.ValidateConfigurationChange). So the WAL also
 has the changes that etcd has refused, and the same rules must be applied here:
@@ -10,10 +19,7 @@ has the changes that etcd has refused, and the same rules must be applied here:
     remove        the member exists
 
 No file records --max-learners, so the database shows whether a further learner was accepted. In doubt a member counts,
-because a member of a larger cluster must never pass for a single one.
-
-A WAL that is read from its beginning has all changes, and they are applied to an empty cluster: the restore of etcd 3.4
-leaves the snapshot's members in the database. Otherwise the later changes are applied to the database's members. Pure.
+because a member of a larger cluster must never pass for a single one. Pure.
 """
 
 from __future__ import annotations
@@ -31,25 +37,36 @@ Members = dict[int, tuple[str, list[str]]]
 """The name and the peer URLs for each id, learners included. A member that has never started has no name."""
 
 
-class _Member(NamedTuple):
+class Member(NamedTuple):
     name: str
     urls: list[str]
     is_learner: bool
+
+
+class Base(NamedTuple):
+    """The members, and the IDs of the removed ones, as they were at the Raft index `position`."""
+
+    position: int
+    members: dict[int, Member]
+    removed: set[int]
+
+
+BEGINNING = Base(0, {}, set())
 
 
 class _Change(NamedTuple):
     position: int
     kind: int
     id: int
-    member: _Member
+    member: Member
     is_promotion: bool
 
 
-def replay(database: Database, entries: Sequence[Entry], *, is_whole: bool, applied: int, committed: int) -> Members:
+def replay(database: Database, entries: Sequence[Entry], base: Base | None, *, applied: int, committed: int) -> Members:
     """The members after `entries`. Raises Damaged, and the errors of protobuf and JSON for malformed records.
 
     Args:
-      is_whole: `entries` are all membership changes since the cluster began.
+      base: a state after which `entries` have all membership changes; None to start from the database's members.
       applied: the database's `consistent_index`.
       committed: a removal after this index does not count.
     """
@@ -57,14 +74,14 @@ def replay(database: Database, entries: Sequence[Entry], *, is_whole: bool, appl
     stored_removed = {int(id, 16) for id, _ in database.entries(b"members_removed")}
     changes = [_change(entry) for entry in entries]
     applied = max(applied, _last_stored_removal(changes, stored_removed))
-    members = {} if is_whole else dict(stored)
-    removed = set() if is_whole else set(stored_removed)
+    base = base or Base(applied, stored, stored_removed)
+    members = dict(base.members)
+    removed = set(base.removed)
     for change in changes:
         id = change.id
         is_applied = change.position <= applied
-        # Skip a change that etcd has cancelled (ID 0) or must refuse, and one that the database's members reflect
-        # already.
-        if not id or id in removed or (is_applied and not is_whole):
+        # Skip a change that etcd has cancelled (ID 0) or must refuse, and one that `base` reflects already.
+        if not id or id in removed or change.position <= base.position:
             continue
         if change.kind == REMOVE:
             if id in members and change.position <= max(applied, committed):
@@ -99,7 +116,7 @@ def _last_stored_removal(changes: Sequence[_Change], stored_removed: set[int]) -
     return max(first.values(), default=0)
 
 
-def _takes_a_used_url(change: _Change, members: dict[int, _Member]) -> bool:
+def _takes_a_used_url(change: _Change, members: dict[int, Member]) -> bool:
     used = {url for id, member in members.items() if id != change.id for url in member.urls}
     return not used.isdisjoint(change.member.urls)
 
@@ -112,7 +129,7 @@ def _change(entry: Entry) -> _Change:
     return _Change(entry.position, message.get(2, ADD), message.get(3, 0), _member(context), is_promotion)
 
 
-def _member(record: bytes) -> _Member:
+def _member(record: bytes) -> Member:
     attributes = json.loads(record)
     urls = [str(url) for url in attributes.get("peerURLs") or ()]
-    return _Member(str(attributes.get("name", "")), urls, bool(attributes.get("isLearner")))
+    return Member(str(attributes.get("name", "")), urls, bool(attributes.get("isLearner")))

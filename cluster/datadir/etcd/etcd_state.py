@@ -1,4 +1,9 @@
-"""Reads what the files of a stopped member of etcd contain: its cluster, and whether its database is complete.
+"""Reads what the files of a member of etcd contain: its cluster, and whether its database is complete.
+
+A member acknowledges a write after it has applied it. If it has closed its WAL, the WAL's commit index covers all that
+it has applied, so it has not acknowledged the later entries. They are usual after a cluster was stopped under writes,
+because the last members lose their quorum. After a kill, the commit index on disk can lag, so every entry may have been
+acknowledged. The entries of a single member always count, because they are on a majority.
 
 `etcdutl snapshot restore` writes N entries of term 1 that add the N members, commits them, marks a snapshot at N, and
 finally records N as the database's index. A new etcd has no such snapshot, and etcd raises the term before it votes or
@@ -8,22 +13,20 @@ accepts an entry. So this state shows that the database is the same on all membe
 from __future__ import annotations
 
 import hashlib
-import json
 import struct
-from pathlib import Path
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from cluster.datadir.etcd import etcd_members, etcd_replay
+from cluster.datadir.etcd import etcd_members, etcd_replay, etcd_snap
 from cluster.datadir.etcd.etcd_files import Files
 from cluster.datadir.etcd.etcd_members import Members
-from cluster.datadir.etcd.etcd_wal import CONF_CHANGE, NORMAL, Entry, Wal, fields
+from cluster.datadir.etcd.etcd_wal import CONF_CHANGE, NORMAL, Entry, Wal
 from kvorum._shared.bbolt import Damaged, Database
 from storage import row_keys
 from storage.snapshot.export import DELETIONS
 
-_V2_KEYS = "/1"
+_MALFORMED = (DecodeError, ValueError, KeyError, TypeError, AttributeError)
 _LENGTHS = struct.Struct("<BQQ")
 
 
@@ -32,8 +35,8 @@ class State(NamedTuple):
     member_id: int
     members: Members
     last_index: int
-    committed: int
-    """The highest index that this member knows to be committed."""
+    reached: int
+    """The index up to which the database has every committed change."""
     has_wal: bool
     """Whether the WAL reaches the database's index. Otherwise it is missing, cut off, or not that of this database."""
     missing: str
@@ -41,26 +44,37 @@ class State(NamedTuple):
     has_v2_keys: bool
     is_restore: bool
     """Whether the files are as `etcdutl snapshot restore` left them: etcd has not voted or accepted an entry since."""
+    needed: int = 0
+    """If the database lacks a change that this member may have acknowledged, the index up to which the WAL has such
+    changes. Otherwise 0, even if something is `missing`."""
+    is_running: bool = False
+    """Whether etcd still runs. Its database then always lags, so nothing counts as `missing`."""
 
 
-def read(files: Files, database: Database) -> State:
-    """The state of a stopped etcd member, from its database and its WAL. Raises Damaged and OSError."""
+def read(files: Files, database: Database, *, is_running: bool = False) -> State:
+    """The state of an etcd member, from its WAL and a database of its cluster. Raises Damaged and OSError."""
     try:
-        return _read(files, database)
+        return _read(files, database, is_running=is_running)
     except Damaged:
         raise
-    except (DecodeError, ValueError, KeyError, TypeError, AttributeError) as error:
+    except _MALFORMED as error:
         raise Damaged(f"it has a record that etcd does not write ({error!r})") from error
 
 
-def _read(files: Files, database: Database) -> State:
+def _read(files: Files, database: Database, *, is_running: bool) -> State:
     """Read the database and the WAL, and work out the members and what the database lacks. Only the WAL files from the
-    database's index on are read, or from the last snapshot of the v2 store if that is earlier."""
+    database's index on are read, or from the newest Raft snapshot if that is earlier."""
     meta = dict(database.entries(b"meta"))
     applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
     may_have_v2 = b"storageVersion" not in meta  # etcd 3.6 does not start with keys in the v2 store
-    v2_index, has_v2_keys = _v2_snapshot(files.database.parent) if may_have_v2 else (applied, False)
-    wal = Wal(files.wal, min(applied, v2_index))
+    try:
+        snap = etcd_snap.newest(files.database.parent)
+    except _MALFORMED:
+        if may_have_v2:
+            raise
+        snap = etcd_snap.Snap()  # from 3.6 on, the file has nothing that the database and the WAL lack
+    wal = Wal(files.wal, min(applied, snap.position))
+    v2_requests = etcd_snap.Requests()
     kept: list[Entry] = []  # the membership changes, and all that the database may lack
     for entry in wal.entries():
         # An entry replaces all earlier ones with the same or a higher index.
@@ -68,38 +82,57 @@ def _read(files: Files, database: Database) -> State:
             kept.pop()
         if entry.position > applied or entry.type != NORMAL:
             kept.append(entry)
-        if may_have_v2 and entry.type == NORMAL and entry.position > v2_index:
-            has_v2_keys = has_v2_keys or _writes_v2_key(entry.data)
-    tail = [entry for entry in kept if entry.position > applied]
-    # The WAL skips entries up to a snapshot, which the database does not have.
-    if len(tail) < wal.last - applied:
-        missing = f"the state at index {wal.last}"
-    else:
-        missing = etcd_replay.missing_change(database, (entry.data for entry in tail if entry.type == NORMAL))
-    changes = [entry for entry in kept if entry.type == CONF_CHANGE]
+        if may_have_v2 and entry.type == NORMAL and entry.position > snap.position:
+            v2_requests.add(entry.data)
     committed = max(applied, wal.commit)
-    members = etcd_members.replay(database, changes, is_whole=wal.is_whole, applied=applied, committed=committed)
-    # The module's header explains why this state is that of `etcdutl snapshot restore`.
-    is_restore = wal.term == 1 and applied == wal.last == wal.commit == wal.snapshot == len(members)
-    has_wal = bool(wal.member_id and wal.term) and wal.last >= applied
-    return State(wal.cluster_id, wal.member_id, members, wal.last, committed, has_wal, missing, has_v2_keys, is_restore)
+    members = etcd_members.replay(
+        database,
+        [entry for entry in kept if entry.type == CONF_CHANGE],
+        _base(wal, snap),
+        applied=applied,
+        committed=committed,
+    )
+    members = {id: (v2_requests.names.get(id, name), urls) for id, (name, urls) in members.items()}
+    tail = [entry for entry in kept if entry.position > applied]
+    missing = "" if is_running else _missing(database, tail, applied, wal.last)
+    # A database of a later term has all that was committed in the WAL's terms.
+    is_superseded = int.from_bytes(meta.get(b"term", b""), "big") > wal.term
+    if not missing or is_superseded:
+        needed = 0
+    elif len(members) > 1 and files.is_wal_closed():
+        needed = committed if _missing(database, tail, applied, committed) else 0
+    else:
+        needed = wal.last
+    return State(
+        cluster_id=wal.cluster_id,
+        member_id=wal.member_id,
+        members=members,
+        last_index=wal.last,
+        reached=applied if needed else committed,
+        has_wal=bool(wal.member_id and wal.term) and wal.last >= applied,
+        missing=missing,
+        has_v2_keys=may_have_v2 and (snap.has_v2_keys or v2_requests.writes_keys),
+        # The module's header explains why this state is that of `etcdutl snapshot restore`.
+        is_restore=wal.term == 1 and applied == wal.last == wal.commit == wal.snapshot == len(members),
+        needed=needed,
+        is_running=is_running,
+    )
 
 
-def _v2_snapshot(directory: Path) -> tuple[int, bool]:
-    """The index of the newest snapshot of the v2 store, and whether it has keys of clients."""
-    newest = max(directory.glob(f"{'[0-9a-f]' * 16}-{'[0-9a-f]' * 16}.snap"), default=None)
-    if newest is None:
-        return 0, False
-    # The file is a snappb.Snapshot, whose field 2 is a raftpb.Snapshot, whose field 1 is the store as JSON.
-    store = json.loads(fields(fields(newest.read_bytes())[2]).get(1, b"{}"))
-    keys = (store.get("Root", {}).get("Children") or {}).get(_V2_KEYS[1:], {})
-    return int(newest.name[17:33], 16), bool(keys.get("Children"))
+def _base(wal: Wal, snap: etcd_snap.Snap) -> etcd_members.Base | None:
+    """The state of the members after which the WAL that has been read has all changes, if one is known."""
+    if wal.is_whole:
+        return etcd_members.BEGINNING
+    return snap.base if max(wal.first - 1, wal.snapshot) <= snap.position else None
 
 
-def _writes_v2_key(entry: bytes) -> bool:
-    request = etcd_replay.v2_request(entry) or {}
-    # Field 2 of a v2 request is its method, and field 3 its path. The keys of clients are below _V2_KEYS.
-    return request.get(2) in (b"PUT", b"POST") and request.get(3, b"").startswith(_V2_KEYS.encode())
+def _missing(database: Database, tail: list[Entry], applied: int, last: int) -> str:
+    """What the entries up to the index `last` would change in the database, as a noun phrase; "" if nothing. `tail` has
+    the WAL's entries after the database's index, `applied`."""
+    entries = [entry for entry in tail if entry.position <= last]
+    if len(entries) < last - applied:  # the WAL skips entries up to a snapshot, which the database does not have
+        return f"the state at index {last}"
+    return etcd_replay.missing_change(database, (entry.data for entry in entries if entry.type == NORMAL))
 
 
 def has_written_since(files: Files, since_ns: int) -> bool:

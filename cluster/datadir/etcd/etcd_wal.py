@@ -45,6 +45,8 @@ class Wal:
         self._files = files[first:]
         self.is_whole = bool(files) and int(files[first].name[:16], 16) == 0
         """Whether the files that are read have every entry since the cluster's first."""
+        self.first = int(files[first].name[17:33], 16) if files else 0
+        """The index from which the files that are read have the entries."""
         self.cluster_id = 0
         self.member_id = 0
         self.term = 0
@@ -124,5 +126,10 @@ def _has_zero_sector(frame: bytes, at: int) -> bool:
 
 def fields(message: bytes) -> dict[int, Any]:
     """The fields of a protobuf message, by number. Raises DecodeError."""
+    return dict(all_fields(message))
+
+
+def all_fields(message: bytes) -> list[tuple[int, Any]]:
+    """The number and the value of each field of a protobuf message, with those that repeat. Raises DecodeError."""
     found = UnknownFieldSet(Empty.FromString(message))
-    return {found[i].field_number: found[i].data for i in range(len(found))}
+    return [(found[i].field_number, found[i].data) for i in range(len(found))]

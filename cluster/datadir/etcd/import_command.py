@@ -21,7 +21,7 @@ from cluster.config.initial_cluster import DEFAULT_TOKEN
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
-from cluster.datadir import access
+from cluster.datadir import access, container
 from cluster.datadir.etcd.etcd_files import DATABASE
 from cluster.datadir.ownership import own_entry
 from storage.log.configuration import MEMBERS_MAX
@@ -39,20 +39,19 @@ def remedy(config: NodeConfig, database: Path | None, state: State | None) -> st
     """The instructions for a manual import: the steps, and then the command, so that it is easy to copy. `database` and
     `state` are None if they are unknown."""
     source = database or Path("ETCD-DATA-DIR", DATABASE)
-    if config.peers or (state is not None and len(_started(state)) > 1):
+    if config.peers or (state is not None and has_peers(state)):
         source = source.parents[1] / COMMON_FILE
-        position = f" (this member's is {state.committed})" if state is not None else ""
         steps = (
-            "To import it, stop all members of etcd with SIGTERM. All must import the same file: take the "
-            f"{DATABASE} of the member whose message has the highest commit index{position}, and copy it to "
-            f"member/{COMMON_FILE} on every member{access.where_to_act(source)}. On every member, run its command "
-            f"{access.where_to_run()}. The commands must have the same --initial-cluster and --initial-cluster-token. "
-            "Then start the nodes again."
+            "To import it, stop etcd's clients, and then all members of etcd with SIGTERM. All must import the same "
+            f"file: take the {DATABASE} of the member whose message has the highest index{_position(state)}, and copy "
+            f"it to member/{COMMON_FILE} on every member{access.where_to_act(source)}.{_if_behind(state)} On every "
+            f"member, run its command {access.where_to_run()}. The commands must have the same --initial-cluster and "
+            "--initial-cluster-token. When all have succeeded, start the nodes again."
         )
     else:
         steps = (
-            f"To import it, stop etcd with SIGTERM, run the command below {access.where_to_run()}, and start this "
-            "node again."
+            "To import it, stop etcd's clients, stop etcd with SIGTERM, run the command below "
+            f"{access.where_to_run()}, and start this node again."
         )
     if database is None:
         steps += " Replace ETCD-DATA-DIR by etcd's data directory."
@@ -61,6 +60,36 @@ def remedy(config: NodeConfig, database: Path | None, state: State | None) -> st
         words += ["--wal-dir", config.wal_dir]
     words += _flags_from_etcd(state) or _flags_from_settings(config)
     return f"{steps} etcd's files stay as they are. Command: {shlex.join(words)}"
+
+
+def catch_up(state: State) -> str:
+    """The remedy that makes etcd apply its whole WAL to its database."""
+    program = "etcd from its own image" if container.in_image() else "etcd"  # in this image, `etcd` is kvorum
+    where = "on this data" if len(state.members) == 1 else "on this member and on the others"
+    return (
+        f"Stop etcd's clients, start {program} {where}, wait until it is healthy, and stop it with SIGTERM. With "
+        "etcd 3.4, put any key before you stop it"
+    )
+
+
+def has_peers(state: State) -> bool:
+    """Whether another member has ever started, and so has a database too."""
+    return len(_started(state)) > 1
+
+
+def _position(state: State | None) -> str:
+    """The words that name the index of this member's database, if that is final."""
+    return "" if state is None or state.is_running else f" (this member's is {state.reached})"
+
+
+def _if_behind(state: State | None) -> str:
+    """The sentences for a member whose WAL has writes that its database lacks, as after a kill; "" for any other."""
+    if state is None or not state.needed:
+        return ""
+    return (
+        f" This member's WAL is ahead of its database, up to index {state.needed}. Only if no member's index is that "
+        f"high, etcd must first apply it: {catch_up(state)}. Then begin again."
+    )
 
 
 def _started(state: State) -> Members:

@@ -66,13 +66,17 @@ class Api:
         return b"".join(base64.b64decode(one["result"]["blob"]) for one in self.stream("maintenance/snapshot", token))
 
 
+def program_of(version: str) -> str:
+    """The path of `etcd` for one of VERSIONS."""
+    return {"3.5": etcds.binary, "3.7": etcd_build.program}.get(version, lambda _: version)("etcd")
+
+
 @contextmanager
 def running(version: str, data: Path, more: dict[str, str] | None = None, *, kill: bool = False) -> Iterator[Api]:
     """etcd stops after the block, by SIGTERM unless `kill` is set."""
-    program = {"3.5": etcds.binary, "3.7": etcd_build.program}.get(version, lambda _: version)("etcd")
     settings = {"data-dir": str(data), "unsafe-no-fsync": "false", "logger": "zap"}
     settings |= {"heartbeat-interval": "20", "election-timeout": "200", **(more or {})}
-    with etcds.etcd(data.parent / "logs", settings=settings, program=program) as member:
+    with etcds.etcd(data.parent / "logs", settings=settings, program=program_of(version)) as member:
         if version in ("3.5", "3.7"):  # etcd is healthy before it handles SIGTERM, which until then kills it
             (log,) = data.parent.glob("logs/etcd-*/default.log")
             eventually(lambda: "notifying init daemon" in log.read_text(), what="etcd's signal handler")

@@ -51,7 +51,7 @@ def import_explicitly(source, data, **settings):
 
 def make_old(data):
     """Remove what earlier releases do not write."""
-    (data / etcd_receipt.NAME).unlink()
+    (data / etcd_receipt.NAME).unlink(missing_ok=True)
     member = json.loads((data / "member.json").read_text())
     del member["adopted"]
     (data / "member.json").write_text(json.dumps(member))
@@ -261,7 +261,9 @@ def test_a_restore_of_an_earlier_release_beside_etcds_files(tmp_path, then):
     with running("3.5", data) as api:
         (tmp_path / "saved").write_bytes(api.snapshot())
         api.put("a")
+    (data / "member").rename(tmp_path / "member")  # an earlier release accepted an older snapshot beside it
     assert import_explicitly(tmp_path / "saved", data) == 0
+    (tmp_path / "member").rename(data / "member")
     make_old(data)
     (data / "epoch").write_text("4\n")
     if then == "a copy":
