@@ -99,6 +99,18 @@ DAILY_FAILED = "kvorum_daily_snapshot_failed == 1"
 DAILY_OVERDUE = f"kvorum_daily_snapshot_age_seconds > {t.DAILY_SNAPSHOT_SECONDS}"
 
 
+def _remote(metric: str) -> str:
+    """The members whose `metric` is 1, with their IDs in the label Remote."""
+    members = f'etcd_server_id{{job="$cluster"}} and on (instance) {metric}{{job="$cluster"}} == 1'
+    return f'label_replace({members}, "Remote", "$1", "server_id", "(.*)")'
+
+
+BROKEN_LINK = f"""(etcd_network_active_peers == 0 and on (Remote) {_remote("etcd_server_has_leader")}
+    unless (etcd_network_active_peers and on (instance) etcd_server_is_learner == 1
+        and on (Remote) {_remote("etcd_server_is_learner")}))"""
+"""The missing links to members that are up and have a leader. Two learners need none."""
+
+
 class State(NamedTuple):
     text: str
     color: str
@@ -117,6 +129,7 @@ WARNINGS = (
     State("Behind", "orange", f"{LAG} > {t.LAG_ENTRIES} or {LAG_SECONDS} > {t.LAG_SECONDS}"),
     State("Overloaded", "orange", f"{REJECTS} or {READS_LATE}"),
     State("Cannot lead", "orange", "kvorum_raft_can_lead == 0"),
+    State("Broken link", "orange", BROKEN_LINK),
     State("Quota nearly used", "orange", f"{QUOTA_USED} > {t.QUOTA_SHARE}"),
     State("Disk nearly full", "orange", DISK_SHORT),
     State("Certificate ends", "orange", CERTIFICATE_DUE),

@@ -104,11 +104,12 @@ groups:
           group by (job, server_id, name) (
             kvorum_cluster_member{job=~".*kvorum.*"} and on (job, instance) etcd_server_has_leader{job=~".*kvorum.*"} == 1
           ) unless on (job, server_id) etcd_server_id{job=~".*kvorum.*"}
-      # The members whose links should work: they are up and have a leader. The value is 1 for a learner, otherwise 0.
+      # The members whose links should work: they have a leader, and raft runs. The value is 1 for a learner, otherwise 0.
       - record: server_id:kvorum_member_linkable
         expr: |
           etcd_server_id{job=~".*kvorum.*"} * on (job, instance) group_left () max by (job, instance) (etcd_server_is_learner{job=~".*kvorum.*"})
             and on (job, instance) etcd_server_has_leader{job=~".*kvorum.*"} == 1
+            unless on (job, instance) idelta(kvorum_process_last_turn_timestamp_seconds{job=~".*kvorum.*", process="raft"}[2m]) == 0
       # A missing member keeps the labels of the target that had its name, so a pod's alert outlasts the pod's address.
       - record: instance:kvorum_member_down
         expr: |

@@ -173,6 +173,15 @@ tests:
       - {series: 'etcd_server_has_leader{job="kvorum-down", instance="b"}', values: "0x10"}
       - {series: 'etcd_network_active_peers{job="kvorum-down", instance="b", Local="2", Remote="1"}', values: "0x10"}
       - {series: 'kvorum_raft_peer_url_answers{job="kvorum-down", instance="b", Local="2", Remote="1"}', values: "0x10"}
+      # The raft process of 2 hangs, so its gauges stand still.
+      - {series: 'etcd_server_id{job="kvorum-hung", instance="a", server_id="1"}', values: "1x10"}
+      - {series: 'etcd_server_id{job="kvorum-hung", instance="b", server_id="2"}', values: "1x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-hung", instance="a"}', values: "0x10"}
+      - {series: 'etcd_server_is_learner{job="kvorum-hung", instance="b"}', values: "0x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-hung", instance="a"}', values: "1x10"}
+      - {series: 'etcd_server_has_leader{job="kvorum-hung", instance="b"}', values: "1x10"}
+      - {series: 'etcd_network_active_peers{job="kvorum-hung", instance="a", Local="1", Remote="2"}', values: "0x10"}
+      - {series: 'kvorum_process_last_turn_timestamp_seconds{job="kvorum-hung", instance="b", process="raft"}', values: "5x10"}
       # Two learners.
       - {series: 'etcd_server_id{job="kvorum-sites", instance="a", server_id="1"}', values: "1x10"}
       - {series: 'etcd_server_is_learner{job="kvorum-sites", instance="a"}', values: "1x10"}

@@ -58,7 +58,7 @@ _FIGURES = {
 }
 LEGEND = {
     "LAG": "log entries that the member has not applied yet",
-    "CANNOT REACH": "members with which it has no link in either direction",
+    "CANNOT REACH": "no link works in either direction",
     **_FIGURES,
 }
 COMBINED = (*OVERVIEW, "ADDRESS", "UPTIME", *_FIGURES)

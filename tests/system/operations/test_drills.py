@@ -131,25 +131,24 @@ def test_a_dead_leader_and_then_a_lost_quorum(tmp_path) -> None:
 def test_wrong_peer_urls_and_the_link_that_they_break(tmp_path, ports) -> None:
     with Cluster(tmp_path, 3, DEFAULTS) as cluster, prometheus(cluster, hurried=True) as server:
         endpoints = ",".join(cluster.endpoints)
-        node, name = follower(cluster)
-        names = sorted([name, cluster.places[(node + 1) % 3].name])
-        with kvorum.client(cluster.endpoints) as client:
-            eventually(lambda: all(one.name for one in client.members))
-            urls = {one.name: one.peer_urls[0] for one in client.members}
-        for port, one in enumerate(names, ports.base):
-            wrong = f"--peer-urls=http://127.0.0.1:{port}"
-            assert kvorumctl(endpoints, "member", "update", one, wrong).code == 0
-        silent = [(one, "No other member reaches it") for one in names]
+        followers = {cluster.places[node].name: node for node in range(3) if node != cluster.leader()}
+        names = list(followers)
+        meant = {name: f"http://127.0.0.1:{port}" for port, name in enumerate(names, ports.base)}
+        for port, name in enumerate(names, ports.base + 2):
+            assert kvorumctl(endpoints, "member", "update", name, f"--peer-urls=http://127.0.0.1:{port}").code == 0
+        silent = [(name, "No other member reaches it") for name in names]
         expect(cluster, server, {"KvorumPeerUrlSilent": names}, {}, silent)
 
-        cluster.stop(node)
-        cluster.start(node)
+        for name, node in followers.items():
+            cluster.stop(node)
+            cluster.start(node, settings={"listen-peer-urls": meant[name]})
         alerts = {"KvorumPeerLinkBroken": [*names, *reversed(names)], "KvorumPeerUrlSilent": names}
-        expect(cluster, server, alerts, {}, [(names[0], f"no link to {names[1]}"), *silent])
+        tiles = {"Status": "Degraded"} | dict.fromkeys(names, "Broken link")
+        expect(cluster, server, alerts, tiles, [(names[0], f"no link to {names[1]}"), *silent])
 
         for problem in json.loads(kvorumctl(endpoints, "check", "health", "-w", "json").out)["problems"][1:]:
             (command,) = re.findall("`kvorumctl (.*?)`", problem["remedy"])
-            assert kvorumctl(endpoints, *command.replace("URL", urls[problem["member"]]).split()).code == 0
+            assert kvorumctl(endpoints, *command.replace("URL", meant[problem["member"]]).split()).code == 0
         expect(cluster, server, {}, WELL, [])
 
 
