@@ -38,7 +38,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_processes(survey),
         *_damage(survey),
         *_alarms(survey),
-        *link_problems(survey),
+        *_links(survey),
         *_reads(survey),
         *_behind(survey),
         *_strain(survey),
@@ -153,7 +153,7 @@ def _processes(survey: Survey) -> Iterator[Problem]:
             yield Problem(one.name, f"Its {process} process keeps crashing.", remedy)
 
 
-def link_problems(survey: Survey) -> Iterator[Problem]:
+def _links(survey: Survey) -> Iterator[Problem]:
     """Report the broken links between running members, and the peer URLs at which no member gets a response."""
     for one, others in links.broken_links(survey):
         urls = "; ".join(f"{member.name} at {_urls(member)}" for member in (one, *others))

@@ -14,24 +14,19 @@ from kvorum._shared.backup import choice
 from kvorum._shared.backup.archive import READ_AHEAD_SEGMENTS, Archive, ArchiveError, Chain, DamagedPiece
 from kvorum._shared.backup.objects import StoreError
 from kvorum._shared.backup.store import open_store
+from kvorum._shared.cli import progress
 from kvorum._shared.overview import thresholds, way_back
-from kvorum._shared.overview.diagnosis import Problem, link_problems, problems
-from kvorum._shared.overview.survey import Survey, Surveyor
+from kvorum._shared.overview.diagnosis import Problem, problems
+from kvorum._shared.overview.survey import Survey
 from kvorum._shared.overview.tables import Table, member_table
 from kvorum._shared.printable import printable
 from kvorum._shared.threads import parallel_map
 from kvorum.ctl.base import go_format
-from kvorum.ctl.base.connections import Connections
 from kvorum.ctl.base.errors import Exit, Failure
 from kvorum.ctl.base.options import Command, Group, Settings, with_settings
 from kvorum.ctl.cluster import load
+from kvorum.ctl.cluster.one_survey import take_survey
 from kvorum.ctl.cluster.report import member_overview
-
-ELECTION_SECONDS = 3.0
-"""How long to wait before asking the members again, if one lacks a leader or a link. Only then is that reported.
-
-An election takes one or two timeouts of 1 s, and so do a restart and the new connections after it.
-"""
 
 
 @click.group("check", cls=Group, short_help="Checks the health, the speed and the memory use of the cluster")
@@ -57,21 +52,17 @@ def health(settings: Settings, archive: str | None) -> None:
     compatible-with.
     """
     settings.printer().refuse("fields", "protobuf", "table")
-    with Connections(settings, settings.command_timeout) as connections:
-        try:
-            surveyor = Surveyor(connections.ask, settings.endpoints)
-            began = time.monotonic()
-            survey = surveyor.survey()
-            has_timed_out = time.monotonic() - began >= settings.command_timeout  # a second survey would too
-            if not has_timed_out and _may_settle(survey):
-                time.sleep(ELECTION_SECONDS)
-                survey = surveyor.survey()
-        except (errors.Unavailable, errors.Ambiguous) as error:
-            remedy = f"Check that a member runs at {', '.join(settings.endpoints)}, or name others with --endpoints."
-            raise Failure(Exit.BAD_CONNECTION, f"no endpoint answers: {error.text}\n{remedy}") from None
+    try:
+        survey = take_survey(settings)
+    except (errors.Unavailable, errors.Ambiguous) as error:
+        remedy = f"Check that a member runs at {', '.join(settings.endpoints)}, or name others with --endpoints."
+        if settings.user:
+            remedy += " Without a quorum, read a member's status page, which needs no login."
+        raise Failure(Exit.BAD_CONNECTION, f"no endpoint answers: {error.text}\n{remedy}") from None
     found = problems(survey)
     if archive is not None:
-        found += _backup_problems(archive, survey.cluster_id)
+        with progress.clock("Checking the archive"):
+            found += _backup_problems(archive, survey.cluster_id)
     release, _ = way_back.oldest_release(survey)
     if settings.write_out == "json":
         listed = [one._asdict() for one in found]
@@ -88,14 +79,6 @@ def health(settings: Settings, archive: str | None) -> None:
 
 check.add_command(load.perf)
 check.add_command(load.datascale)
-
-
-def _may_settle(survey: Survey) -> bool:
-    """Whether the survey may show an election or a restart in progress. Without a majority, nothing can settle."""
-    voters = [one for one in survey.members if not one.is_learner]
-    if 2 * sum(one.status is not None for one in voters) <= len(voters):
-        return False
-    return not all(status.leader for _, status in survey.answering) or any(link_problems(survey))
 
 
 def _backup_problems(location: str, cluster_id: int) -> Iterator[Problem]:

@@ -55,7 +55,7 @@ def test_a_format_that_is_gone_or_not_held_is_not_promised(members):
 @pytest.mark.parametrize("setting", ["", "0.6"])
 @pytest.mark.parametrize("is_terminal", [False, True])
 def test_the_text_for_scripts_changes_only_with_the_setting(node, monkeypatch, is_terminal, setting):
-    monkeypatch.setattr(Surveyor, "survey", lambda _: survey(new(7, setting)))
+    monkeypatch.setattr(Surveyor, "survey", lambda *_: survey(new(7, setting)))
     monkeypatch.setattr(Stream, "isatty", lambda _: is_terminal)
     command = f"--endpoints={node.address}", "check", "health"
     assert (b"can go back to kvorum 0.6" in ctl(*command)[1]) == bool(is_terminal or setting)

@@ -12,7 +12,7 @@ import pytest
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.overview.survey import Survey, Surveyor
-from kvorum.ctl.cluster import check, load
+from kvorum.ctl.cluster import check, load, one_survey
 from kvorum.wire import Method, Record
 from tests.kvorum._shared.backup.archived import Archived
 from tests.kvorum.fake import Answer, FakeNode, Store
@@ -29,8 +29,7 @@ def test_health_says_what_is_wrong_and_what_to_do(node: FakeNode) -> None:
 
 
 def test_an_election_is_no_problem_unless_it_lasts(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(check, "ELECTION_SECONDS", 0.0)
-    store, leaders = Store(), [0, 0xA1]
+    store, leaders = Store(), [0, 0, 0xA1, 0xA1]  # a survey asks twice
 
     def handle(record: Record) -> Answer:
         if record.method != Method.STATUS:
@@ -39,6 +38,7 @@ def test_an_election_is_no_problem_unless_it_lasts(start: Start, monkeypatch: py
 
     command = f"--endpoints={start(handle).address}", "check", "health"
     assert b"There is no leader" not in ctl(*command)[1]
+    monkeypatch.setattr(one_survey, "SETTLE_SECONDS", 0.0)
     assert b"There is no leader" in ctl(*command)[1]
 
 
@@ -46,8 +46,7 @@ def test_an_election_is_no_problem_unless_it_lasts(start: Start, monkeypatch: py
 def surveys(monkeypatch: pytest.MonkeyPatch) -> list[Survey]:
     """What the next surveys find, in order."""
     found: list[Survey] = []
-    monkeypatch.setattr(Surveyor, "survey", lambda _: found.pop(0))
-    monkeypatch.setattr(check, "ELECTION_SECONDS", 0.0)
+    monkeypatch.setattr(Surveyor, "_survey", lambda _: found.pop(0))
     return found
 
 
@@ -74,15 +73,15 @@ def test_health_shows_each_member_as_text_and_as_json(node: FakeNode, surveys: l
     ]
 
 
-def test_a_missing_link_is_no_problem_unless_it_lasts(node: FakeNode, surveys: list[Survey]) -> None:
+def test_a_missing_link_is_no_problem_unless_it_lasts(
+    node: FakeNode, surveys: list[Survey], monkeypatch: pytest.MonkeyPatch
+) -> None:
     broken = Survey(1, [seen(1), seen(2), seen(3, metrics=links([1, 2], unreachable=[2]))])
-    surveys += [broken, Survey(1, [seen(1), seen(2), seen(3)]), broken, broken]
-    assert [ctl(f"--endpoints={node.address}", "check", "health")[0] for _ in range(2)] == [0, 1]
-
-
-def test_without_a_majority_the_members_are_asked_once(node: FakeNode, surveys: list[Survey]) -> None:
-    surveys.append(Survey(1, [seen(1, leader=0), seen(2, error="late"), seen(3, error="late")]))
-    assert b"1 of 3 voting members answer" in ctl(f"--endpoints={node.address}", "check", "health")[1]
+    surveys += [broken, Survey(1, [seen(1), seen(2), seen(3)]), broken]
+    command = f"--endpoints={node.address}", "check", "health"
+    assert ctl(*command)[0] == 0
+    monkeypatch.setattr(one_survey, "SETTLE_SECONDS", 0.0)
+    assert ctl(*command)[0] == 1
 
 
 @pytest.mark.parametrize("damage", ["lost old changes", "altered snapshot", "altered changes"])
