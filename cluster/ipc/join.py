@@ -156,14 +156,14 @@ def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int,
 def restore_conflict(config: NodeConfig) -> str:
     """The error message if the peers of this restored member have formed a cluster without it; otherwise "".
 
-    Blocks until a peer responds, which a peer does only after it has bootstrapped. A peer with another
-    --initial-cluster-token belongs to the cluster that is being replaced, and is ignored.
+    Blocks until a peer responds, which a peer does only after it has bootstrapped. Members of the cluster that is
+    being replaced are ignored.
     """
     responses = filter(None, _responses(_peer_addresses(config), config))
-    response = next(response for response in responses if relation(config, response.sighting) is Relation.OWN)
+    response = next(response for response in responses if not _is_replaced(config, response))
     members = response.sighting.urls
-    # A restore from an archive keeps the cluster's ID whatever the list, and changes the snapshot ID's lower half.
-    is_other_restore = 0 < response.snapshot_id ^ config.snapshot_id < 1 << 32
+    # A restore from an archive keeps the cluster's ID whatever the list, and changes the snapshot ID instead.
+    is_other_restore = response.snapshot_id != config.snapshot_id
     has_other_list = is_other_restore and members.keys() != {member.id for member in config.members}
     if response.cluster_id == config.cluster_id and config.member_id in members and not has_other_list:
         return ""
@@ -172,6 +172,17 @@ def restore_conflict(config: NodeConfig) -> str:
         f"{response.cluster_id:x} ({', '.join(members.values())}) without it. Restore all members again, with the same "
         "--initial-cluster"
     )
+
+
+def _is_replaced(config: NodeConfig, response: JoinResponse) -> bool:
+    """Whether the response is from the cluster that this member's restore replaces.
+
+    That cluster has another --initial-cluster-token, or it has this member's cluster ID but was not restored from the
+    same backup. The upper half of a snapshot ID names the backup (kvorum/_shared/backup/layout.py).
+    """
+    if relation(config, response.sighting) is not Relation.OWN:
+        return True
+    return response.cluster_id == config.cluster_id and response.snapshot_id >> 32 != config.snapshot_id >> 32
 
 
 class RestoreCheck:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -52,6 +53,28 @@ def test_a_running_view_drops_the_keys_that_the_restore_has_lost(tmp_path: Path)
         cluster.start(0)
         view.wait(client.put("app/last", "4").header.revision)
         assert dict(view) == {b"kept": b"1", b"new": b"3", b"last": b"4"}
+
+
+@pytest.mark.soak
+def test_restored_members_wait_while_a_member_of_the_former_cluster_runs(tmp_path: Path) -> None:
+    """The former cluster has their cluster ID, but not the member that the restore adds."""
+    archive = tmp_path / "archive"
+    with closing(Cluster(tmp_path / "cluster", nodes=2)) as cluster:
+        Archived(archive).snapshot()
+        restore(archive, cluster, 1, range(2))
+        former = Archived(tmp_path / "former")
+        former.history = former.history._replace(id=1 << 127)
+        former.snapshot()
+        restore(former.directory, cluster, 0, [0])
+        cluster.start(0)
+        cluster.start(1, wait=False)
+        eventually(lambda: "dropped a message" in cluster.log(1) + cluster.log(0), what="the two are in contact")
+        eventually(lambda: "the log is empty: waiting" in cluster.log(1), what="the member waits for its peer")
+        cluster.stop(0)
+        shutil.rmtree(cluster.data_dir(0))
+        restore(archive, cluster, 0, range(2))
+        cluster.start(0)
+        cluster.await_ready()
 
 
 @pytest.mark.soak
