@@ -2,7 +2,8 @@
 
 It calls the code that a start uses, but takes no lock, opens no port of the node and changes none of its files, so it
 can run beside the node. Root does the checks with the rights of the node's user. It does not contact other members. Of
-the WAL and the store, it reads only the formats.
+the WAL and the store, it reads only the formats. If a start would import etcd's data, it rehearses that, also beside a
+running etcd.
 """
 
 from __future__ import annotations
@@ -31,8 +32,9 @@ from cluster.config.tls import Tls
 from cluster.datadir import data_dir, files
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.decision import Action, decide
-from cluster.datadir.observation import observe_node
-from cluster.datadir.restore import space
+from cluster.datadir.observation import Etcd, observe_node
+from cluster.datadir.restore import rehearsal, space
+from cluster.datadir.unusable import cannot_use
 from cluster.gateway import json_access
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
@@ -71,6 +73,8 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
     for error in dict.fromkeys(check.errors):
         who = f" (for the node's user, {user.pw_name})" if user and error.is_denied else ""
         print(f"kvorum: {error.text}{who}", file=sys.stderr)
+    if check.import_verdict:
+        print(check.import_verdict)
     if check.errors:
         return Exit.USAGE
     print(f"the configuration of {config.name} is valid")
@@ -90,6 +94,7 @@ class _Check:
         self._config = config
         self.errors: list[_Error] = []
         self.warnings: list[str] = []
+        self.import_verdict = ""
 
     def fail(self, text: str, cause: Exception | None = None) -> None:
         self.errors.append(_Error(text, is_denied=errno_of(cause) == errno.EACCES))
@@ -97,7 +102,8 @@ class _Check:
     def addresses(self) -> None:
         """Check that the node can bind its listen addresses.
 
-        A port that is in use is only a warning: the node may be about to replace the process that uses it.
+        A port that is in use is only a warning: the node may be about to replace the process that uses it. The
+        ports of an etcd that runs on the data directory get no warning.
         """
         config = self._config
         settings = {
@@ -109,7 +115,8 @@ class _Check:
             "listen-broadcast-url": (config.listen_broadcast,),
             "listen-metrics-urls": config.listen_metrics,
         }
-        used = set() if _is_running(config) else _listening_ports()
+        replaced = None if _is_running(config) else rehearsal.sockets_of_etcd(config)
+        used = set() if replaced is None else _listening_ports(but=replaced)
         for setting, url in ((setting, url) for setting, urls in settings.items() for url in urls):
             problem = f"cannot listen on {url} (--{setting})"
             if path := listeners.path(url):
@@ -138,14 +145,30 @@ class _Check:
             elif problem := self._writable("log-outputs", output, makes_parents=True):
                 self.warnings.append(f"{problem.text}; the log goes to stderr")
         self.errors += filter(None, errors)
-        # The first item of `errors` is about the data directory.
-        if not errors[0] and not _is_left_to_systemd(config.data_dir):
+        if _is_left_to_systemd(config.data_dir):
+            return
+        seen = observe_node(config)
+        if seen.etcd is Etcd.DATABASE and decide(seen, config).action is Action.IMPORT:
+            self._import()
+        elif not errors[0]:  # which is about the data directory
             try:
                 data_dir.inspect(config)
             except UnusableDataDir as unusable:
                 self.fail(str(unusable), unusable)
             else:
                 self._formats()
+
+    def _import(self) -> None:
+        """Check that a start could import etcd's data."""
+        try:
+            findings = rehearsal.rehearse(self._config)
+        except OSError as error:
+            self.fail(str(cannot_use(error.filename or self._config.data_dir, error)), error)
+            return
+        for obstacle in findings.errors:
+            self.fail(str(obstacle), obstacle)
+        self.warnings += findings.warnings
+        self.import_verdict = findings.verdict
 
     def _formats(self) -> None:
         """Check that this release can read or migrate the formats of the member's WAL and store, if it has data."""
@@ -180,17 +203,10 @@ class _Check:
                 self.fail(f"cannot read {path} (--{setting}): {error.strerror}", error)
 
     def space(self) -> None:
-        """Check that the disk has enough free space for the import or the restore that a start would do.
-
-        For --initial-backup a shortage is only a warning: the member may find its cluster running.
-        """
+        """Warn if the disk lacks the space for the restore of --initial-backup that a start would do. That is no error,
+        because the member may find its cluster running."""
         config = self._config
-        action = decide(observe_node(config), config).action
-        if action is Action.IMPORT and not self.errors:
-            shortage = space.forecast(config, Path(config.data_dir, files.ETCD_DATABASE))
-            if shortage:
-                self.fail(f"cannot import etcd's data: {shortage}")
-        elif action is Action.RESTORE and os.path.isfile(config.initial_backup):
+        if decide(observe_node(config), config).action is Action.RESTORE and os.path.isfile(config.initial_backup):
             shortage = space.forecast(config, Path(config.initial_backup))
             if shortage:
                 self.warnings.append(f"cannot restore {config.initial_backup}: {shortage}")
@@ -393,8 +409,9 @@ def _is_running(config: NodeConfig) -> bool:
         return False
 
 
-def _listening_ports() -> set[int]:
-    """The TCP ports on which any process listens, from /proc. The state 0A is LISTEN."""
+def _listening_ports(but: set[str]) -> set[int]:
+    """The TCP ports on which any socket listens, apart from those with the inode numbers `but`. In /proc, the state 0A
+    is LISTEN."""
     tables = [path for path in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if exists(path)]
     rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
-    return {int(row[1].rpartition(":")[2], 16) for row in rows if row[3] == "0A"}
+    return {int(row[1].rpartition(":")[2], 16) for row in rows if row[3] == "0A" and row[9] not in but}

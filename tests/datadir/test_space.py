@@ -162,14 +162,13 @@ def test_a_store_that_exceeds_the_lower_bound_is_refused_before_its_commit(disks
     assert disks.restore(source) == (0, "")
 
 
-def test_the_check_of_a_configuration_foresees_a_shortage(disks: Disks, monkeypatch, capfd) -> None:
+def test_the_check_of_a_configuration_foresees_a_shortage(disks: Disks, capfd) -> None:
     source, data = disks.save(database(4, value_bytes=MIB)), disks.root / "a/data"
     disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 5
     assert main.main(["node", "--check", f"--data-dir={data}", f"--initial-backup={source}"]) == 0
     assert f"warning: cannot restore {source}: the disk of {data} has 17 MiB free" in capfd.readouterr().err
     (data / "member/snap").mkdir(parents=True)
     source.rename(data / "member/snap/db")
-    monkeypatch.setattr(data_dir, "inspect", lambda config: config)  # etcd's WAL is missing
     assert main.main(["node", "--check", f"--data-dir={data}"]) == Exit.USAGE
     assert "cannot import etcd's data: the disk of" in capfd.readouterr().err
 
