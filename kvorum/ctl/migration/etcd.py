@@ -72,9 +72,9 @@ class Etcd(Store):
         user: tuple[str, str] | None = None,
         dial_seconds: float = DIAL_SECONDS,
     ) -> None:
-        self.name = ",".join(urls)
         tls = tls or Tls()
         self._urls = deque(Url(url, tls) for url in urls)  # the current one is the first
+        self.name = ",".join(url.shown for url in self._urls)
         self._user = user
         self._dial_seconds = dial_seconds if len(urls) > 1 else max(dial_seconds, FIRST_SECONDS)
         self._api: GrpcApi | None = None

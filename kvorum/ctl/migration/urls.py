@@ -29,6 +29,8 @@ class Url:
         self.host = parts.hostname
         self.port = parts.port or ETCD_PORT
         self.address = host_port.join(self.host, self.port)
+        self.shown = text.replace(parts.netloc, parts.netloc.rpartition("@")[2], 1)
+        """`text` for messages: without a user and a password, which are ignored."""
         self.tls = tls
         self._has_implied_tls = self.scheme == "https" and "://" not in text
         if self.scheme == "https":

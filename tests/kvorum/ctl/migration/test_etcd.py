@@ -148,3 +148,7 @@ def test_the_defaults_of_a_url(text: str, tls: Tls, expected: str) -> None:
 def test_an_error_without_a_text_is_named_by_its_class() -> None:
     url = Url("http://127.0.0.1:2379", Tls())
     assert "127.0.0.1:2379: ConnectionResetError" in str(url.failure(ConnectionResetError()))
+
+
+def test_messages_do_not_show_the_password_of_a_url() -> None:
+    assert Etcd(["http://me:secret@10.0.0.1:2379", "10.0.0.2:2379"]).name == "http://10.0.0.1:2379,10.0.0.2:2379"
