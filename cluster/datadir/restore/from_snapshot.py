@@ -144,6 +144,7 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
     with unpacked(config, Path(snapshot)) as file, etcd_data.checked_source(Path(snapshot), config.wal_dir):
         digest = _checksum(file.fileno(), options)
         database = snapshot_file.database(file.fileno())
+        etcd_data.check_not_older(database, snapshot, config)
         check_members(config, database, options)
         # The snapshot ID covers the file, and whatever else makes the restored data differ between members.
         variant = f"{options.bump_revision}" if options.bump_revision else ""
