@@ -275,7 +275,7 @@ def _source_of_etcd(request: Request, inventory: Inventory) -> Source | None:
     if not _takes_from_etcd(inventory) or (known and known.is_final):
         return known
     if etcd_move.has_stopped(request.facts):
-        return etcd_source.final({alias: request.fetched[alias] for alias in etcd_move.members(request.facts)})
+        return etcd_source.final({alias: request.fetched[alias] for alias in etcd_move.members(request.facts)}, known)
     return known or etcd_source.trial(inventory.from_etcd, request.scratch)
 
 

@@ -168,7 +168,7 @@ class Playbook(World):
             patch.setattr(rounds.sources, "inspect", self._read_backup)
             patch.setattr(rounds.sources, "newest_in", lambda bucket, note: self.backups.get(bucket.location))
             patch.setattr(rounds.etcd_source, "trial", lambda *_: self._read_etcd(is_final=False))
-            patch.setattr(rounds.etcd_source, "final", lambda _: self._read_etcd(is_final=True))
+            patch.setattr(rounds.etcd_source, "final", lambda *_: self._read_etcd(is_final=True))
             patch.setattr(rounds.summary, "_is_reachable", lambda endpoint: True)
             yield
 
