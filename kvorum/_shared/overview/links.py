@@ -48,8 +48,8 @@ def broken_links(survey: Survey) -> Iterator[tuple[Seen, list[Seen]]]:
 def with_silent_url(survey: Survey) -> Iterator[Seen]:
     """The members that no other member reaches at their peer URLs, but that still have a link.
 
-    If only some members fail, the URL is right, and a firewall or NAT lets them connect in one direction. A linked member
-    that reports nothing may be one that succeeds.
+    If only some members fail, the URL is right, and a firewall or NAT lets them connect in one direction. A linked
+    member that reports nothing may be one that succeeds.
     """
     judged = _judged(survey)
     for one in judged:
