@@ -42,7 +42,8 @@ table { width: 100%; border-collapse: collapse; font-variant-numeric: tabular-nu
 th, td { padding: 9px 14px; text-align: left } td { border-top: 1px solid var(--line) }
 th { color: var(--faint); font-size: 11.5px; font-weight: 600; letter-spacing: .03em; white-space: nowrap }
 .figures th, .figures td { padding-inline: 10px; white-space: nowrap } .figures td:first-child { font-weight: 600 }
-.figures tr > :nth-child(n+5), .right { text-align: right; white-space: nowrap }
+.figures tr > :nth-child(5) { white-space: normal }
+.figures tr > :is(:nth-child(4), :nth-child(n+7)), .right { text-align: right; white-space: nowrap }
 .notice { margin: 0 0 16px; padding: 11px 16px; border-radius: 8px; overflow-wrap: anywhere }
 .notice { background: var(--accent-tint); border-left: 4px solid var(--accent) }
 .notice.well { background: var(--good-tint); border-color: var(--good) }
