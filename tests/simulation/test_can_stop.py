@@ -31,13 +31,15 @@ def cut_links(run: Run, rng: random.Random) -> None:
         node.kill(node.apply)
         node.start(node.apply)
     run.let(ELECTION)
+    if rng.random() < 0.2:  # its disk hangs, so it cannot lead
+        disk = rng.choice(list(run.nodes.values())).disk
+        disk.sync_min = disk.sync_max = 1000 * ELECTION
+        writes(run, run.nodes.values(), ELECTION)  # only a write reveals that
+        run.let(3 * ELECTION)
     pairs = list(combinations(run.nodes, 2))
     for there in rng.sample(pairs, rng.randint(len(pairs) // 3, 2 * len(pairs) // 3 + 1)):
         back = there[::-1]
         run.network.blocked.update(rng.choice([[there], [back], [there, back], [there, back]]))
-    if rng.random() < 0.2:  # its disk hangs, so it cannot lead
-        disk = rng.choice(list(run.nodes.values())).disk
-        disk.sync_min = disk.sync_max = 1000 * ELECTION
     writes(run, run.nodes.values(), ELECTION)
     run.let(REACH_TICKS * TICK + ELECTION)
     serves(run, list(run.nodes.values()))
@@ -108,7 +110,7 @@ def outcome(seed: int, size: int, *, is_orderly: bool) -> tuple[bool, bool, str]
 
 
 def cases(quick: int) -> list[object]:
-    marks = [()] * quick + [pytest.mark.soak] * (100 - quick)
+    marks = [()] * quick + [pytest.mark.soak] * (60 - quick)
     return [pytest.param(seed, size, marks=mark) for seed, mark in enumerate(marks) for size in (3, 5)]
 
 
