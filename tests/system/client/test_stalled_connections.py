@@ -17,7 +17,7 @@ from tests.support.backup_agents import await_backup
 from tests.support.children import Child
 from tests.support.relay import DIRECTIONS, Relay
 from tests.system.harness.cluster import ROOT, Cluster, eventually
-from tests.system.harness.commands import kvorumctl, kvorumctl_command
+from tests.system.harness.commands import kvorumctl, kvorumctl_command, without_progress
 from tests.timing import HANG_SECONDS, upper_bound
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
@@ -163,7 +163,7 @@ def test_snapshots_and_the_first_copy_of_a_mirror_are_completed(stage, direction
     for number in (0, 1):
         assert f", {revision}, " in kvorumctl(endpoints[1], "snapshot", "status", tmp_path / f"{number}.db").out
     eventually(lambda: stage.at_etcd("get", "large/9", "--keys-only") or mirror.poll() is not None)
-    assert stage.output(mirror) == ""
+    assert without_progress(stage.output(mirror)) == ""
     assert stage.at_etcd("get", "large/", "--prefix", "--keys-only", "-w", "fields").count('"Version" : 1\n') == 40
     for archive in archives:
         await_backup(archive, revision)

@@ -22,9 +22,14 @@ class Printed(NamedTuple):
     err: str
 
 
+def without_progress(text: str) -> str:
+    """Remove the progress lines, which any command prints if it happens to be slow."""
+    return re.sub(r"(?m)^Progress after \d+ s: .*\n", "", text)
+
+
 def normalized(raw: bytes) -> str:
     """Replace ids and terms, which differ between any two clusters. Remove the log lines of clientv3 on stderr."""
-    text = raw.decode("utf-8", "backslashreplace")
+    text = without_progress(raw.decode("utf-8", "backslashreplace"))
     text = re.sub(r'("(?:cluster_id|member_id|raft_term)":)\d+', r"\1N", text)
     text = re.sub(r'("(?:ClusterID|MemberID|RaftTerm)" : )\d+', r"\1N", text)
     noise = ('{"level":"warn"', "stty:")

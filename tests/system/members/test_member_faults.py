@@ -27,7 +27,7 @@ from kvorum.wire import Method
 from tests.support.children import Child
 from tests.system.harness.changing_cluster import ChangingCluster, Writer
 from tests.system.harness.cluster import HEARTBEAT_MS, ROOT, eventually
-from tests.system.harness.commands import kvorumctl_command
+from tests.system.harness.commands import kvorumctl_command, without_progress
 from tests.system.harness.member_changes import MANY, change_at_random, expect_members, ids
 from tests.timing import HANG_SECONDS, slowness
 
@@ -270,7 +270,7 @@ def test_an_interrupted_replacement_continues(trio: ChangingCluster) -> None:
     trio.begin(3)
     for _ in range(2):
         done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=HANG_SECONDS)
-        assert (done.returncode, done.stderr) == (0, ""), done
+        assert (done.returncode, without_progress(done.stderr)) == (0, ""), done
         assert f"Member {old:16x} removed" in done.stdout
     assert trio.wait(2) == Exit.REMOVED
     assert {member.name for member in trio.listed(3)} == {trio.places[node].name for node in (0, 1, 3)}
