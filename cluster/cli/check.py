@@ -73,8 +73,8 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
     for error in dict.fromkeys(check.errors):
         who = f" (for the node's user, {user.pw_name})" if user and error.is_denied else ""
         print(f"kvorum: {error.text}{who}", file=sys.stderr)
-    if check.import_verdict:
-        print(check.import_verdict)
+    if check.rehearsed and check.rehearsed.summary:
+        print(check.rehearsed.verdict(is_blocked=bool(check.errors)))
     if check.errors:
         return Exit.USAGE
     print(f"the configuration of {config.name} is valid")
@@ -94,7 +94,7 @@ class _Check:
         self._config = config
         self.errors: list[_Error] = []
         self.warnings: list[str] = []
-        self.import_verdict = ""
+        self.rehearsed: rehearsal.Findings | None = None
 
     def fail(self, text: str, cause: Exception | None = None) -> None:
         self.errors.append(_Error(text, is_denied=errno_of(cause) == errno.EACCES))
@@ -147,8 +147,7 @@ class _Check:
         self.errors += filter(None, errors)
         if _is_left_to_systemd(config.data_dir):
             return
-        seen = observe_node(config)
-        if seen.etcd is Etcd.DATABASE and decide(seen, config).action is Action.IMPORT:
+        if _is_import_due(config):
             self._import()
         elif not errors[0]:  # which is about the data directory
             try:
@@ -168,7 +167,7 @@ class _Check:
         for obstacle in findings.errors:
             self.fail(str(obstacle), obstacle)
         self.warnings += findings.warnings
-        self.import_verdict = findings.verdict
+        self.rehearsed = findings
 
     def _formats(self) -> None:
         """Check that this release can read or migrate the formats of the member's WAL and store, if it has data."""
@@ -350,6 +349,16 @@ class _Check:
                 root_password.read(config.root_password_file)
             except ConfigError as unusable:
                 self.fail(str(unusable), unusable)
+
+
+def _is_import_due(config: NodeConfig) -> bool:
+    """Whether a start would import etcd's database, or would refuse a directory without a member in which this user
+    cannot read that database."""
+    seen = observe_node(config)
+    if seen.etcd is not Etcd.DATABASE:
+        return False
+    is_readable = os.access(Path(config.data_dir, files.ETCD_DATABASE), os.R_OK, effective_ids=True)
+    return decide(seen, config).action is Action.IMPORT or (seen.identity is None and not is_readable)
 
 
 def _hosts(urls: Sequence[str]) -> list[str]:

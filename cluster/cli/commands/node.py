@@ -43,8 +43,9 @@ def add(commands: Any, *, as_etcd: bool) -> None:
     node.add_argument(
         "--check",
         action="store_true",
-        help="check the settings and the files that they name, print the errors and warnings, and exit with 0 if they "
-        "are valid or 64 if not; this changes nothing, and is safe while the node runs",
+        help="check the settings and the files that they name, rehearse an import of etcd's data, print the errors and "
+        "warnings, and exit with 0 if there is no error or 64 otherwise; this changes nothing, and is safe while the "
+        "node or etcd runs",
     )
     for title, settings in GROUPS.items():
         add_settings(node.add_argument_group(title), settings)

@@ -23,6 +23,7 @@ from cluster.datadir.etcd.etcd_live import LiveDatabase
 from cluster.datadir.restore import from_snapshot
 from cluster.datadir.restore.space import Shortage, Space
 from kvorum._shared.bbolt import Damaged, Database
+from kvorum._shared.cli import progress
 from storage import row_keys
 from storage.engine.base import Batch, Engine
 from storage.snapshot import restore
@@ -32,11 +33,19 @@ _PAUSE_SECONDS = 0.2
 
 
 class Findings(NamedTuple):
-    """The result of a rehearsal. `verdict` says what has passed; "" if the data is unusable or does not fit."""
+    """The result of a rehearsal. `summary` describes the data, and is "" if that is unusable or does not fit."""
 
     errors: list[Exception]
     warnings: list[str]
-    verdict: str
+    summary: str
+    is_running: bool
+
+    def verdict(self, *, is_blocked: bool) -> str:
+        """The sentence that says what has passed, given whether the whole check has found an error."""
+        if is_blocked:
+            return f"etcd's data ({self.summary}) is readable, and fits on the disk"
+        when = " once etcd has stopped with SIGTERM" if self.is_running else ""
+        return f"etcd's data ({self.summary}) can be imported{when}"
 
 
 def rehearse(config: NodeConfig) -> Findings:
@@ -45,7 +54,7 @@ def rehearse(config: NodeConfig) -> Findings:
     is_running = etcd_files.Files(path, ()).is_in_use()
     errors: list[Exception] = []
     warnings = []
-    verdict = ""
+    summary = ""
     try:
         if is_running:
             _check_running(config, path)
@@ -66,10 +75,8 @@ def rehearse(config: NodeConfig) -> Findings:
         else:
             if space.is_tight():
                 warnings.append("the import of etcd's data may lack disk space, depending on how well it compresses")
-            when = " once etcd has stopped with SIGTERM" if is_running else ""
-            result = "is readable, and fits on the disk" if errors else f"can be imported{when}"
-            verdict = f"etcd's data ({from_snapshot.summary(found)}) {result}"
-    return Findings(errors, warnings, verdict)
+            summary = from_snapshot.summary(found)
+    return Findings(errors, warnings, summary, is_running)
 
 
 def _check_running(config: NodeConfig, path: Path) -> None:
@@ -102,7 +109,8 @@ def _running_state(config: NodeConfig, path: Path) -> etcd_state.State:
 
 def _convert(database: Database) -> restore.Found:
     """Convert all data as an import does, without storing it. Raises Damaged."""
-    return restore.restore(database, cast(Engine, _Sink()))
+    with progress.task("Rehearsing the import") as show:
+        return restore.restore(database, cast(Engine, _Sink()), progress=lambda count: show(0, 0, f"{count} changes"))
 
 
 class _Sink:
