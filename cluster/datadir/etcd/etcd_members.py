@@ -3,8 +3,10 @@
     etcd 3.4, 3.5   list the members of the v2 store, which a file TERM-INDEX.snap has. They write the database's bucket
                     `members` too, but never read it, and it can be wrong: the restore of 3.4 leaves the former members
                     in it, and early releases of 3.5 do not update a member's name or URLs.
-    etcd 3.6, 3.7   list that bucket, former members included, and copy it into the v2 store of each such file.
-    all versions    replicate only to the IDs in Raft's configuration, which that file has too.
+    etcd 3.6        lists that bucket, former members included, and copies it into the v2 store of each such file. As
+                    before, only the IDs in Raft's configuration take part, which that file has too.
+    etcd 3.7        also rebuilds Raft's configuration from the bucket when it starts. A former member then counts
+                    for the quorum, and is in the next such file.
 
 So the changes are applied to those members of the v2 store that are in Raft's configuration. If the WAL is read from
 its beginning, they are applied to an empty cluster instead. The bucket is the starting point only if both are missing.
