@@ -36,6 +36,10 @@ class Unresolved(ConfigError):
     """
 
 
+class AddressConflict(ConfigError):
+    """Raised when --initial-cluster has a member without data at other addresses than it advertises."""
+
+
 class Member(NamedTuple):
     """A member in --initial-cluster. `address` is its first peer address: tcp://host:port, or tls://host:port."""
 
@@ -113,7 +117,7 @@ def resolve(name: str, advertised: Sequence[str], data_dir: str, values: Mapping
         return InitialCluster((member,), member.id, str(error))
     if not has_member and values.get("initial-cluster-state") != "existing":  # as in etcd, not for a joining member
         own = next(member for member in cluster.members if member.name == name)
-        _check_advertised(own, alone[name], values)
+        check_advertised(own, alone[name], values)
     return cluster
 
 
@@ -195,13 +199,15 @@ def _member(name: str, addresses: Sequence[str], token: str) -> Member:
     return Member.at(member_id([for_clients(address) for address in addresses], token), name, addresses)
 
 
-def _check_advertised(own: Member, advertised: Sequence[str], values: Mapping[str, str]) -> None:
+def check_advertised(own: Member, advertised: Sequence[str], values: Mapping[str, str]) -> None:
+    """Check that the entry `own` of --initial-cluster has the `advertised` addresses. Raises AddressConflict or
+    Unresolved."""
     source = "--initial-advertise-peer-urls" if values.get("initial-advertise-peer-urls") else "--listen-peer-urls"
     difference = (
         f"--initial-cluster says {own.name}={','.join(own.addresses)}, but {source} says {','.join(advertised)}"
     )
     try:
         if not same_addresses(own.addresses, advertised):
-            raise ConfigError(difference)
+            raise AddressConflict(difference)
     except Unresolved as error:
         raise Unresolved(f"{difference}, and kvorum {error}") from error

@@ -156,6 +156,8 @@ class NodeConfig(NamedTuple):
     initial_cluster_text: str = ""  # --initial-cluster as given; a member that has data only warns about it
     initial_peer_urls_text: str = ""  # --initial-advertise-peer-urls as given, likewise
     initial_cluster_error: str = ""  # why --initial-cluster would fail a first start; set only if the member has data
+    advertise_peers: tuple[str, ...] = ()  # the peer addresses that the settings give this node, like listen_peers
+    address_conflict: str = ""  # how --initial-cluster contradicts them in an empty member with --auto-join
     initial_backup: str = ""  # cluster/datadir/decision.py; this and the next two are checked only if needed
     initial_backup_point: str = ""
     initial_backup_key_file: str = ""
@@ -217,6 +219,7 @@ class NodeConfig(NamedTuple):
         fields["members"] = tuple(map(Member.from_json, fields["members"]))
         for name in (
             "listen_peers",
+            "advertise_peers",
             "movable_ports",
             "listen_client",
             "listen_http",
@@ -273,6 +276,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         initial_cluster_text=initial_cluster.given_list(name, get("initial-cluster")),
         initial_peer_urls_text=get("initial-advertise-peer-urls"),
         initial_cluster_error=cluster.error,
+        advertise_peers=urls.peers,
         initial_cluster_state=choice("initial-cluster-state", get, ("new", "existing")),
         initial_cluster_token=get("initial-cluster-token"),
         initial_backup=get("initial-backup"),

@@ -26,7 +26,7 @@ from cluster.datadir.member_file import Identity
 from cluster.datadir.observation import Etcd, Observation, Stage, observe_node, recorded_identity
 from cluster.datadir.unusable import UnusableDataDir as UnusableDataDir
 from cluster.datadir.unusable import cannot_use, cannot_write
-from cluster.runtime import atomic_file, log
+from cluster.runtime import atomic_file, log, roster
 from cluster.runtime.exits import Exit, exit_for_setting
 from kvorum._shared.filesystem import sync_dir
 from storage.failpoint import hit
@@ -211,7 +211,7 @@ def _checked(decision: Decision, seen: Observation, config: NodeConfig) -> NodeC
     if decision.owner is None:
         return config
     check_etcd_data(config)
-    for difference in ownership.differences(decision.owner, config):
+    for difference in ownership.differences(decision.owner, config, roster.read(config.data_dir)):
         log.warn(difference)
     return ownership.with_recorded_identity(decision.owner, config)
 

@@ -85,7 +85,9 @@ def _refuse(code: Exit, reason: str) -> Decision:
 
 
 def _wants_backup(config: NodeConfig | None) -> bool:
-    return config is not None and bool(config.initial_backup) and config.initial_cluster_state != "existing"
+    if config is None or config.address_conflict:
+        return False
+    return bool(config.initial_backup) and config.initial_cluster_state != "existing"
 
 
 # ---- no member yet

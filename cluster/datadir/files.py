@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.config import data_names
+from cluster.runtime import roster
 from kvorum._shared.filesystem import is_dir, is_file
 from storage.migrations import detection
 
@@ -87,6 +88,8 @@ FILES = (
     File(TOKENS, Meaning.NOTHING, is_record=True),  # cluster/replica/identity/cluster_tokens.py
     File(PEERS, Meaning.MEMBER_DATA, is_record=True),  # peer_logs.py
     File("quorum.json", Meaning.NOTHING, is_record=True),  # cluster/runtime/last_quorum.py
+    File(roster.FILE, Meaning.NOTHING, is_record=True),  # cluster/runtime/roster.py
+    File(f"{roster.FILE}.new", Meaning.NOTHING),
     File(RESERVE, Meaning.NOT_EMPTY, is_record=True),  # cluster/apply/space/reserve_file.py
     File("pids.json", Meaning.NOT_EMPTY, is_record=True),
     File("kvorum-native.key", Meaning.NOTHING, is_record=True),  # cluster/startup/node_key.py

@@ -14,11 +14,12 @@ as a member that may be running elsewhere:
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from cluster.config.initial_cluster import DEFAULT_TOKEN, Member, member_id
 from cluster.config.node import NodeConfig
-from cluster.config.urls import for_clients, without_scheme
+from cluster.config.urls import for_clients, peer_address, without_scheme
 
 
 class Owner(NamedTuple):
@@ -74,15 +75,19 @@ def mismatch_reason(owner: Owner, config: NodeConfig) -> str:
     return ""
 
 
-def differences(owner: Owner, config: NodeConfig) -> list[str]:
-    """A warning for each --initial-* setting that is given and differs from what the directory records."""
+def differences(owner: Owner, config: NodeConfig, roster: Mapping[int, str]) -> list[str]:
+    """A warning for each --initial-* setting that is given and differs from what the directory records.
+
+    `roster` has the present members' peer URLs, separated by commas; it is empty if they are the first ones.
+    """
     warnings = []
+    present = _present_members(owner, roster)
     ignored = "is ignored, because this member has data"
     if config.initial_cluster_error:
         warnings.append(f"--initial-cluster {ignored}; a first start would fail: {config.initial_cluster_error}")
-    elif config.initial_cluster_text and _addresses(config.members) != _addresses(owner.members):
+    elif config.initial_cluster_text and not _lists_the_cluster(config, owner, present):
         warnings.append(
-            f"--initial-cluster {ignored}. It began with {_listed(owner.members)}, and only `member add`, "
+            f"--initial-cluster {ignored}. The member list has {_listed(present)}, and only `member add`, "
             "`member remove` and `member update` change that"
         )
         if owner.snapshot_id and len(owner.members) == 1 and config.peers:
@@ -91,10 +96,11 @@ def differences(owner: Owner, config: NodeConfig) -> list[str]:
                 "of them with --name, --initial-cluster and --initial-advertise-peer-urls"
             )
     advertised = {without_scheme(url.strip()) for url in config.initial_peer_urls_text.split(",") if url.strip()}
-    if advertised and advertised != set(map(without_scheme, owner.member.addresses)):
+    own = next(member for member in present if member.id == owner.member_id)
+    if advertised and advertised != set(map(without_scheme, own.addresses)):
         warnings.append(
-            f"--initial-advertise-peer-urls {ignored}. It began at {','.join(owner.member.peer_urls)}, and only "
-            f"`member update {owner.member_id:x}` gives it other peer URLs"
+            f"--initial-advertise-peer-urls {ignored}. The member list has it at {','.join(own.peer_urls)}, and "
+            f"only `member update {owner.member_id:x}` gives it other peer URLs"
         )
     # Another token does not change the cluster's ID. But the member shows it to its peers from now on
     # (`with_recorded_identity`), and an empty node recognizes its cluster by the token.
@@ -104,6 +110,30 @@ def differences(owner: Owner, config: NodeConfig) -> list[str]:
             "token will now take that cluster for their own"
         )
     return warnings
+
+
+def _present_members(owner: Owner, roster: Mapping[int, str]) -> tuple[Member, ...]:
+    """The members in `roster`, or the first ones if it lacks the owner. A later member is named after its ID."""
+    if owner.member_id not in roster:
+        return owner.members
+    names = {member.id: member.name for member in owner.members}
+    return tuple(
+        Member.at(id, names.get(id, f"{id:x}"), map(peer_address, urls.split(","))) for id, urls in roster.items()
+    )
+
+
+def _lists_the_cluster(config: NodeConfig, owner: Owner, present: tuple[Member, ...]) -> bool:
+    """Whether --initial-cluster is the list from which the cluster was founded, or has the owner's first members or the
+    `present` ones. Members move one at a time, so each may be listed at its first or at its present addresses."""
+    if config.cluster_id == owner.cluster_id:
+        return True
+    listed = _addresses(config.members)
+    for members in (owner.members, present):
+        ids = {member.id for member in members}
+        found = [member for member in (*owner.members, *present) if member.id in ids and member.addresses in listed]
+        if _addresses(found) == listed and {member.id for member in found} == ids and len(listed) == len(ids):
+            return True
+    return False
 
 
 def with_recorded_identity(owner: Owner, config: NodeConfig) -> NodeConfig:
@@ -158,7 +188,7 @@ def _overlap(one: Member, other: Member) -> bool:
     return not addresses.isdisjoint(map(without_scheme, other.addresses))
 
 
-def _addresses(members: tuple[Member, ...]) -> set[tuple[str, ...]]:
+def _addresses(members: Iterable[Member]) -> set[tuple[str, ...]]:
     return {member.addresses for member in members}
 
 

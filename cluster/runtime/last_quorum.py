@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.runtime import atomic_file, log
+from cluster.runtime import atomic_file, log, roster
 from kvorum._shared.filesystem import sync_dir
 
 _QUORUM = "quorum.json"
@@ -81,12 +81,14 @@ def second_cluster(run_dir: str) -> list[str]:
 
 
 class Recorder:
-    """Writes quorum.json and second-cluster in a thread, because the raft process must not wait for a disk."""
+    """Writes quorum.json, second-cluster and roster.json in a thread, because the raft process must not wait for a
+    disk."""
 
     def __init__(self, data_dir: str, run_dir: str) -> None:
         self._data_dir = data_dir
         self._run_dir = run_dir
         self._newest: tuple[LastQuorum, list[str]] = UNKNOWN, []
+        self._members: dict[int, str] = {}
         self._is_urgent = threading.Event()
         threading.Thread(target=self._run, daemon=True).start()
 
@@ -100,8 +102,14 @@ class Recorder:
         if quorum[1:] != before[1:]:
             self._is_urgent.set()
 
+    def record_members(self, urls: dict[int, str]) -> None:
+        """Pass the thread the peer URLs of all members, by ID. They are written at once."""
+        self._members = urls
+        self._is_urgent.set()
+
     def _run(self) -> None:
         written = UNKNOWN
+        listed = roster.read(self._data_dir)
         shown = second_cluster(self._run_dir)
         failures = log.RateLimited(3600.0, 1)
         while True:
@@ -121,6 +129,13 @@ class Recorder:
                 failures.warn(f"cannot record when this member last had a leader: {error}")
                 written = UNKNOWN
                 self._forget()
+            members = self._members
+            try:
+                if members and members != listed:
+                    roster.write(self._data_dir, members)
+                    listed = members
+            except OSError as error:
+                failures.warn(f"cannot record the member list: {error}")
 
     def _forget(self) -> None:
         """Delete quorum.json after a failed write, because an outdated time could make a healthy member look lost."""

@@ -9,10 +9,11 @@ from collections.abc import Mapping
 
 from cluster.config import node
 from cluster.config.discovery import find_members
-from cluster.config.initial_cluster import Unresolved
+from cluster.config.initial_cluster import AddressConflict, Unresolved, check_advertised
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
-from cluster.datadir import data_dir, files, places
+from cluster.datadir import data_dir, files, ownership, places
+from cluster.datadir.observation import observe_node
 
 RESOLVE_SECONDS = 30.0
 """How long a start waits for peer names to appear in DNS.
@@ -50,7 +51,7 @@ def _resolve(values: Mapping[str, str]) -> NodeConfig:
     is_reported = False
     while True:
         try:
-            return node.resolve(values)
+            return _allowing_a_move(values)
         except Unresolved as error:
             if time.monotonic() >= deadline:
                 raise
@@ -58,3 +59,23 @@ def _resolve(values: Mapping[str, str]) -> NodeConfig:
                 print(f"kvorum: {error}; trying again for {RESOLVE_SECONDS:g} s", file=sys.stderr, flush=True)
                 is_reported = True
         time.sleep(RESOLVE_RETRY_SECONDS)
+
+
+def _allowing_a_move(values: Mapping[str, str]) -> NodeConfig:
+    """Validate the settings, but let an empty member with --auto-join advertise other addresses than --initial-cluster
+    has for it. It may have moved by `member update` before it lost its data, which only its cluster can confirm
+    (cluster/replica/identity/auto_join/applicant.py). Raises ConfigError."""
+    try:
+        config = node.resolve(values)
+        is_founder = config.initial_cluster_state == "new" and not config.initial_cluster_error
+        if config.auto_join and is_founder and observe_node(config).is_provisional:  # a restart, still without data
+            check_advertised(ownership.own_entry(config), config.advertise_peers, values)
+    except AddressConflict as conflict:
+        config = node.resolve({**values, "initial-cluster-state": "existing"})  # which may have other addresses
+        if not config.auto_join:
+            raise
+        warning = f"{conflict}. So this member founds no cluster, and joins only one that has the advertised URL"
+        return config._replace(
+            initial_cluster_state="new", address_conflict=str(conflict), warnings=(*config.warnings, warning)
+        )
+    return config

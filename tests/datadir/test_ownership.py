@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.config.initial_cluster import Unresolved
+from cluster.config.initial_cluster import AddressConflict, Unresolved
 from cluster.config.node import NodeConfig, resolve
 from cluster.datadir.data_dir import DataDir, UnusableDataDir
-from cluster.runtime import log
+from cluster.runtime import log, roster
 from cluster.runtime.exits import Exit
 from cluster.startup import configuration
 
@@ -75,6 +75,43 @@ def test_the_directory_decides_and_differences_are_logged(
     assert [warning.split()[0] for warning in warnings] == ignored
     assert identity(start(tmp_path, settings | {"force-new-cluster": "false"})) == identity(first)
     assert json.loads((tmp_path / "member.json").read_text())["token"] == "shop"
+
+
+@pytest.mark.parametrize(
+    ("settings", "ignored"),
+    [
+        (member("a", 11, b=12, c=3), []),
+        (member("a", 11, b=2, c=3), []),
+        (FIRST | {"initial-advertise-peer-urls": url(11)}, []),
+        (member("a", 11, b=12, d=4), []),
+        (FIRST, ["--initial-advertise-peer-urls"]),
+        (member("a", 11, b=12), ["--initial-cluster"]),
+        (member("a", 11, b=12, c=2), ["--initial-cluster"]),
+        (member("a", 11, b=12, d=9), ["--initial-cluster"]),
+        (member("a", 9, b=12, d=4), ["--initial-cluster", "--initial-advertise-peer-urls"]),
+    ],
+)
+def test_the_settings_are_compared_with_the_present_members(
+    tmp_path: Path, settings: Settings, ignored: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The members a and b have moved, and d has replaced c."""
+    ids = {one.name: one.id for one in start(tmp_path, FIRST).members}
+    roster.write(str(tmp_path), {ids["a"]: url(11), ids["b"]: url(12), 4: url(4)})
+    warnings: list[str] = []
+    monkeypatch.setattr(log, "warn", warnings.append)
+    start(tmp_path, settings)
+    assert [warning.split()[0] for warning in warnings] == ignored
+
+
+def test_only_auto_join_lets_an_empty_member_advertise_an_unlisted_address(tmp_path: Path) -> None:
+    """It restores no backup either, which would found a cluster. That also holds for its second start."""
+    moved = FIRST | {"data-dir": str(tmp_path), "initial-advertise-peer-urls": url(11), "initial-backup": "/a.db"}
+    with pytest.raises(AddressConflict):
+        configuration.configuration(moved)
+    for _ in range(2):
+        data = DataDir.open(configuration.configuration(moved | {"auto-join": "true"}))
+        data.close()
+        assert "says tcp://10.0.0.11:2380" in data.config.address_conflict
 
 
 @pytest.mark.parametrize(

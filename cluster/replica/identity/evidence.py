@@ -31,7 +31,7 @@ class Settings(NamedTuple):
       silence_ticks: another cluster counts as running for this long after a sighting.
       listen_ticks_min, listen_ticks_max: how long a founder listens for a cluster before it founds one.
       is_founder: the member's ID comes from --initial-cluster, and not from a running cluster.
-      expects_cluster: --initial-cluster-state is existing.
+      expects_cluster: --initial-cluster-state is existing, or --initial-cluster has the member at another address.
       may_found: the member may begin a new cluster. False if it expects one, is provisional and was not restored.
       auto_join: the member has --auto-join and is provisional, so it can apply for a new ID.
     """

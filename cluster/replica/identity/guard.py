@@ -7,6 +7,7 @@ respond whether they know another one. With --auto-join, an empty member can bec
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from cluster.ipc.change_request import Refusal, unpack
@@ -48,6 +49,7 @@ class GuardOptions(NamedTuple):
       policy: how this member responds to applicants.
       strict_reconfig: --strict-reconfig-check.
       tokens: the fingerprints of the cluster's tokens, which this member sends with its membership; None to send none.
+      record_members: stores the peer URLs of all members, by ID, for the next start.
     """
 
     store: StoreAtStart
@@ -55,6 +57,7 @@ class GuardOptions(NamedTuple):
     second_cluster: SecondCluster
     strict_reconfig: bool = True
     tokens: ClusterTokens | None = None
+    record_members: Callable[[dict[int, str]], None] | None = None
 
 
 class IdentityGuard:
@@ -87,6 +90,7 @@ class IdentityGuard:
             changes=self._changes,
             second_cluster=options.second_cluster,
             tokens=options.tokens,
+            record_members=options.record_members,
             implausible=self._implausible,
             members_unknown=options.store.has_gap,
         )

@@ -10,6 +10,8 @@ adopted (cluster/replica/identity/divergence.py). Changes are proposed in cluste
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from cluster.raft.core import Raft
 from cluster.replica.identity.cluster_tokens import ClusterTokens
 from cluster.replica.identity.divergence import is_foreign, proves_lost_log
@@ -39,6 +41,7 @@ class MemberExchange:
         changes: MemberChanges,
         second_cluster: SecondCluster,
         tokens: ClusterTokens | None,
+        record_members: Callable[[dict[int, str]], None] | None,
         implausible: RateLimited,
         members_unknown: bool,
     ) -> None:
@@ -50,6 +53,7 @@ class MemberExchange:
         self._changes = changes
         self._second_cluster = second_cluster
         self._tokens = tokens
+        self._record_members = record_members
         self._implausible = implausible
         self._members_unknown = members_unknown
 
@@ -102,9 +106,11 @@ class MemberExchange:
 
     def _use_members(self) -> None:
         """Pass the currently known members on to the decision whether this member may participate, the metrics, the
-        connections, and the check for this member's removal."""
+        connections, the check for this member's removal, and the record for the next start."""
         peers = self._peers
         self._participation.on_members_changed()
         self._metrics.keep(peers.urls)
         self._link.connect(peers.urls, peers.removed)
         self._changes.changed()
+        if self._record_members is not None and peers.newest.base > 0:  # member.json has the first membership
+            self._record_members(peers.newest.urls)

@@ -67,7 +67,7 @@ class OpenedLog:
 
     def _settings(self) -> Settings:
         node = self._node
-        expects_cluster = node.initial_cluster_state == "existing"
+        expects_cluster = node.initial_cluster_state == "existing" or bool(node.address_conflict)
         patience_ticks = PATIENCE_ELECTIONS * (node.election_ms // node.heartbeat_ms)
         return Settings(
             patience_ticks=patience_ticks,
@@ -128,7 +128,8 @@ class OpenedLog:
         recorder = last_quorum.Recorder(node.data_dir, node.run_dir)
         second_cluster = SecondCluster(logger, led_ms, last_quorum.now_ms, recorder.record)
         tokens = cluster_tokens.load(node)
-        return GuardOptions(store, policy_of(node), second_cluster, node.strict_reconfig_check, tokens)
+        policy = policy_of(node)
+        return GuardOptions(store, policy, second_cluster, node.strict_reconfig_check, tokens, recorder.record_members)
 
 
 def after_listening(candidacy: Candidacy, node: NodeConfig, seconds: float) -> Candidacy:

@@ -17,7 +17,7 @@ from typing import Final, Protocol
 
 from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig
-from cluster.config.urls import peer_address
+from cluster.config.urls import for_clients, peer_address
 from cluster.datadir.own_log import TargetCluster
 from cluster.ipc.sighting import Sighting, has_listed_address, is_own_cluster
 from cluster.replica.identity.auto_join.messages import Application, Consent, Response, token_digest
@@ -96,6 +96,8 @@ class Applicant:
         self._logger = logger
         self._new_id = new_id
         self._own = next(member for member in config.members if member.id == config.member_id)
+        self._is_unlisted = bool(config.address_conflict) and not config.joined
+        self._own_addresses = config.advertise_peers if self._is_unlisted else self._own.addresses
         self._responses: dict[tuple[int, int], tuple[int, Response]] = {}  # by cluster and sender, with their ticks
         self._announced: Mapping[int, str] = {}  # the peer URLs of the members, as one of them has last sent them
         self._target = target
@@ -146,6 +148,13 @@ class Applicant:
         elif self._new_id in newest.membership.learners:
             self._accept(newest)
             return
+        elif self._follow_move(newest.membership):
+            self._responses.clear()  # they concern the former addresses
+        elif self._is_unlisted and not self._is_advertised_in({**newest.membership.urls, **newest.membership.removed}):
+            reason = (
+                f"{self._config.address_conflict}, and the cluster has no member at the advertised URL. Correct one of "
+                "the two, or give the member that URL with `kvorumctl member update`"
+            )
         elif must_apply or self._is_outdated(newest):
             self._bar()
             reason = _obstacle(newest, responses)
@@ -153,7 +162,7 @@ class Applicant:
         self._report(reason)
         if self._ticks % ROUND_TICKS == 0:
             token = token_digest(self._config.initial_cluster_token)
-            application = Application(self._new_id, token, tuple(self._own.peer_urls), approved)
+            application = Application(self._new_id, token, tuple(map(for_clients, self._own_addresses)), approved)
             self._calls.ask(self._addresses(newest), application)
 
     def close(self) -> None:
@@ -181,6 +190,22 @@ class Applicant:
         if self._earlier_urls and not self._announced and not has_listed_address(self._config, sighting):
             return False
         return is_own_cluster(self._config, sighting)
+
+    def _follow_move(self, membership: KnownMembership) -> bool:
+        """Apply with the advertised addresses from now on, if the cluster has a member at them, or has removed that one
+        and has none at the listed addresses. Then `member update` has moved this member, and --initial-cluster is
+        outdated. Returns whether the addresses have changed."""
+        advertised = self._config.advertise_peers
+        if set(advertised) == set(self._own_addresses):
+            return False
+        was_removed = self._is_advertised_in(membership.removed) and not _has(membership.urls, self._own_addresses)
+        if not self._is_advertised_in(membership.urls) and not was_removed:
+            return False
+        self._own_addresses = advertised
+        return True
+
+    def _is_advertised_in(self, members: Mapping[int, str]) -> bool:
+        return _has(members, self._config.advertise_peers)
 
     def _is_outdated(self, newest: Response) -> bool:
         """Whether the cluster in the response `newest` cannot admit this member under its present ID. An ID from
@@ -244,7 +269,7 @@ class Applicant:
         listed = [address for member in self._config.peers for address in member.addresses]
         present = newest.membership.urls if newest else self._announced
         known = [peer_address(url) for url in _peer_urls(present) or self._earlier_urls]
-        return [address for address in dict.fromkeys([*known, *listed]) if address not in self._own.addresses]
+        return [address for address in dict.fromkeys([*known, *listed]) if address not in self._own_addresses]
 
     def _without_cluster(self, *, must_apply: bool) -> str:
         """The reason for waiting while no member of a running cluster responds."""
@@ -252,6 +277,8 @@ class Applicant:
         names = [member.name for member in self._config.peers if member.id in self._evidence.silent]
         if self._evidence.is_barred or self._config.joined:
             return f"{reason}. One did before, so this member begins no new cluster. {BEGIN_AGAIN}"
+        if self._is_unlisted:
+            return f"{reason}, and it founds none, because {self._config.address_conflict}"
         if must_apply or not names:
             return reason
         return (
@@ -270,6 +297,11 @@ class Applicant:
 def _peer_urls(members: Mapping[int, str]) -> tuple[str, ...]:
     """All URLs in `members`, which has those of each member separated by commas."""
     return tuple(url for urls in members.values() for url in urls.split(","))
+
+
+def _has(members: Mapping[int, str], addresses: Sequence[str]) -> bool:
+    """Whether one of `members` has exactly these peer addresses."""
+    return any(set(map(peer_address, urls.split(","))) == set(addresses) for urls in members.values())
 
 
 def _obstacle(newest: Response, responses: Sequence[Response]) -> str:
