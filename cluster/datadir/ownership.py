@@ -112,6 +112,20 @@ def differences(owner: Owner, config: NodeConfig, roster: Mapping[int, str]) -> 
     return warnings
 
 
+def rejoining(config: NodeConfig, roster: Mapping[int, str]) -> str:
+    """The remedy for a member without which another has continued by --force-new-cluster. `config` has the recorded
+    identity, and `roster` is that of `differences`."""
+    first_urls = [url for member in config.members if member.id == config.member_id for url in member.peer_urls]
+    urls = roster.get(config.member_id) or ",".join(first_urls)
+    is_wal_inside = config.wal_dir.startswith(f"{config.data_dir}/")
+    data = config.data_dir if is_wal_inside else f"{config.data_dir} and {config.wal_dir}"
+    add = shlex.join(["kvorumctl", "member", "add", config.name, f"--peer-urls={urls}"])
+    return (
+        f"Disable this member. To reuse the machine, move {data} away, run `{add}` on a member of the surviving "
+        "cluster, and start this one with the settings that it prints"
+    )
+
+
 def _present_members(owner: Owner, roster: Mapping[int, str]) -> tuple[Member, ...]:
     """The members in `roster`, or the first ones if it lacks the owner. A later member is named after its ID."""
     if owner.member_id not in roster:

@@ -10,7 +10,8 @@ asks for the membership of its *last quorum*: its peers when it last had a leade
 
 cluster/replica/identity/second_cluster.py explains the rule. Only ages are compared, each measured by one clock. A
 refusal changes no file, so a crash is harmless. If --force-new-cluster was a mistake, the member starts again once that
-survivor is stopped.
+survivor is stopped. A member that keeps asking remembers the survivor's response until it is restarted. Otherwise a
+majority of such members would start together as soon as the survivor restarts.
 """
 
 from __future__ import annotations
@@ -21,8 +22,10 @@ from enum import Enum, auto
 
 from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
+from cluster.datadir import ownership
 from cluster.ipc import join
 from cluster.runtime import last_quorum, log
+from cluster.runtime import roster as roster_file
 from cluster.runtime.last_quorum import LastQuorum
 from kvorum import etcd_pb2 as pb
 
@@ -63,24 +66,38 @@ def judge(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.Me
 def may_start(config: NodeConfig) -> bool:
     """Ask the peers whether this member may start, and wait while that is undecided. Logs the reason of a refusal."""
     quorum = last_quorum.read(config.data_dir)
-    waiting = log.RateLimited(600.0, 1)
+    waiting = {True: log.RateLimited(600.0, 1), False: log.RateLimited(600.0, 1)}  # by whether a survivor responds
+    survivors: dict[int, tuple[int, pb.Membership]] = {}  # by sender, with the time of the response
     while quorum.urls:
         now_ms = last_quorum.now_ms()
         rosters = _ask(config, quorum)
-        verdict, urls = judge(config.member_id, quorum, now_ms, rosters)
-        survivor = f"the cluster at {urls} continues without it after --force-new-cluster"
-        if verdict is Verdict.LOST:
-            log.error(
-                f"this member has been permanently removed from the cluster: {survivor}. Disable this member. If that "
-                "cluster is a mistake, stop it, and start this member again"
-            )
-            return False
+        remembered = {sender: _aged(response, now_ms - at_ms) for sender, (at_ms, response) in survivors.items()}
+        verdict, urls = judge(config.member_id, quorum, now_ms, remembered | rosters)
         if verdict is Verdict.START:
             _adopt(config, quorum, _led_ms(config.member_id, quorum, now_ms, rosters))
             break
-        waiting.warn(f"this member does not start: {survivor}. It waits for a peer that has had a leader since then")
+        survivor = f"the cluster at {urls} continues without it after --force-new-cluster"
+        rejoining = ownership.rejoining(config, roster_file.read(config.data_dir))
+        remedy = f"{rejoining}. If that cluster is a mistake, stop it, and restart this member"
+        if verdict is Verdict.LOST:
+            log.error(f"this member has been permanently removed from the cluster: {survivor}. {remedy}")
+            return False
+        responding = {
+            sender: one for sender, one in rosters.items() if one.forced and not _lists(one, config.member_id)
+        }
+        survivors |= {sender: (now_ms, one) for sender, one in responding.items()}
+        silence = "" if responding else ", though it does not respond now"
+        waiting[bool(responding)].warn(
+            f"this member does not start: {survivor}{silence}. It waits in case its former peers have had a leader "
+            f"since then. If they are lost: {remedy}"
+        )
         time.sleep(RETRY_SECONDS)
     return True
+
+
+def _aged(response: pb.Membership, age_ms: int) -> pb.Membership:
+    """A survivor's `response`, as it would be `age_ms` later."""
+    return pb.Membership(members=response.members, forced=response.forced, now_ms=response.now_ms + age_ms)
 
 
 def _led_ms(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.Membership]) -> int:

@@ -21,6 +21,11 @@ def find(config: NodeConfig) -> Iterator[str]:
         yield f"--quota-backend-bytes={quota} exceeds the suggested maximum of {QUOTA_BYTES_MAX} bytes"
     if (size := config.max_request_bytes) > REQUEST_BYTES_SUGGESTED:
         yield f"--max-request-bytes={size} exceeds the suggested maximum of {REQUEST_BYTES_SUGGESTED} bytes"
+    if config.force_new_cluster:
+        yield (
+            "--force-new-cluster applies to every start, so remove it from the settings before you add members. It "
+            "would remove them when they are down, and lose their newer writes"
+        )
     has_peer_tls = config.peer_tls.certificate or config.peer_tls.unchecked
     if has_peer_tls and not all(map(listeners.encrypted, config.listen_peers)):
         yield (

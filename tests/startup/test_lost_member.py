@@ -63,6 +63,18 @@ def test_a_waiting_member_starts_with_the_time_of_a_peer(tmp_path: Path, monkeyp
     assert last_quorum.read(str(tmp_path)).time_ms == 950
 
 
+def test_a_waiting_member_does_not_start_while_the_survivor_restarts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rounds = [[(1, survivor(1))], [], [(3, peer(150))]]
+    monkeypatch.setattr(join, "rosters", lambda config, addresses: rounds.pop(0))
+    monkeypatch.setattr(last_quorum, "now_ms", lambda: 1000)
+    monkeypatch.setattr(lost_member, "RETRY_SECONDS", 0)
+    last_quorum.write(str(tmp_path), LastQuorum(800, frozenset(range(1, 6)), {1: "http://m1:2380"}))
+    assert not lost_member.may_start(resolve({"data-dir": str(tmp_path)})._replace(member_id=2))
+    assert rounds == []
+
+
 def test_the_record_is_updated_in_place_and_ignored_if_damaged(tmp_path: Path) -> None:
     first = LastQuorum(9, frozenset({1, 2}), {1: "http://m1:2380"})
     last_quorum.write(str(tmp_path), first)

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import attempts, contacts, provisional
+from cluster.datadir import attempts, contacts, ownership, provisional
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.member_file import Identity
 from cluster.datadir.own_log import OwnLog
@@ -32,7 +32,7 @@ from cluster.replica.identity.participation import Candidacy
 from cluster.replica.identity.peer_calls import PeerCalls
 from cluster.replica.identity.refusals import REMEDY, LogLost
 from cluster.replica.identity.second_cluster import SecondCluster
-from cluster.runtime import last_quorum
+from cluster.runtime import last_quorum, roster
 from cluster.runtime import log as logger
 from cluster.runtime.exits import Exit
 from kvorum._shared.filesystem import exists
@@ -126,7 +126,8 @@ class OpenedLog:
         store = StoreAtStart(has_gap=attach.applied < self.found.prev[0], is_damaged=is_damaged)
         led_ms = last_quorum.read(node.data_dir).time_ms
         recorder = last_quorum.Recorder(node.data_dir, node.run_dir)
-        second_cluster = SecondCluster(logger, led_ms, last_quorum.now_ms, recorder.record)
+        remedy = ownership.rejoining(node, roster.read(node.data_dir))
+        second_cluster = SecondCluster(logger, led_ms, last_quorum.now_ms, recorder.record, remedy)
         tokens = cluster_tokens.load(node)
         policy = policy_of(node)
         return GuardOptions(store, policy, second_cluster, node.strict_reconfig_check, tokens, recorder.record_members)

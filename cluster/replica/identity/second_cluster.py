@@ -32,6 +32,7 @@ class SecondCluster:
       led_ms: when this member last had a leader before this process started; 0 if that is unknown.
       now_ms: the wall clock.
       record: stores the last quorum, and the descriptions of the second cluster's members.
+      remedy: what the operator does with this member if the survivor's cluster is the one to keep.
     """
 
     def __init__(
@@ -40,10 +41,12 @@ class SecondCluster:
         led_ms: int = 0,
         now_ms: Callable[[], int] = lambda: 0,
         record: Callable[[LastQuorum, list[str]], None] = lambda quorum, heard: None,
+        remedy: str = "Disable this member",
     ) -> None:
         self._logger = logger
         self._now_ms = now_ms
         self._record = record
+        self._remedy = remedy
         self._led_ms = led_ms
         self._quorum = UNKNOWN
         self._ticks = 0
@@ -81,12 +84,13 @@ class SecondCluster:
         if 0 < self._led_ms < self._now_ms() - age_ms and len(others) <= len(voters) // 2:
             raise MemberRemoved(
                 f"this member has been permanently removed from the cluster: member {sender:x} continues without it "
-                "after --force-new-cluster"
+                f"after --force-new-cluster. {self._remedy}"
             )
-        self._report(sender, peers.urls[sender], "has left this cluster with --force-new-cluster")
+        advice = f". To keep that member's, do this on each member of this one: {self._remedy}"
+        self._report(sender, peers.urls[sender], "has left this cluster with --force-new-cluster", advice)
 
-    def _report(self, member: int, urls: str, what: str) -> None:
+    def _report(self, member: int, urls: str, what: str, advice: str = "") -> None:
         text = f"member {member:x} at {urls} {what}"
         if member not in self._heard:
-            self._logger.error(f"a second cluster has this cluster's ID: {text}. Stop one of the two clusters")
+            self._logger.error(f"a second cluster has this cluster's ID: {text}. Stop one of the two clusters{advice}")
         self._heard[member] = self._ticks, text
