@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
+from tests.system.harness.changing_cluster import Writer
 from tests.system.harness.cluster import eventually
 from tests.system.members.moving import MovingCluster
 
@@ -59,6 +60,27 @@ def test_a_moved_member_does_not_warn_and_replaces_itself(
             assert [url for url in before if before[url] != after[url]] == [cluster.url(node)]
             with kvorum.client([cluster.endpoint(node)], discover=False, timeout=30) as client:
                 assert client.get("before")[0] == b"1"
+
+
+@pytest.mark.parametrize("voters", [3, 5])
+def test_all_peer_urls_are_updated_before_any_restart(tmp_path: Path, voters: int) -> None:
+    """As in etcd, the cluster keeps serving, so the updates can be taken back, or completed by restarts."""
+    with MovingCluster(tmp_path, voters) as cluster, Writer(cluster.endpoints) as writer:
+        before = cluster.await_voters()
+        for url in (cluster.new_url, cluster.old_url, cluster.new_url):
+            for node in cluster.members:
+                cluster.update(node, url(node))
+            written = len(writer.written)  # 300 more take several election timeouts
+            eventually(lambda written=written: len(writer.written) > written + 300)
+            for node in cluster.members:
+                put(cluster, node, "updated")
+        for node in cluster.members:
+            cluster.stop(node)
+            put(cluster, (node + 1) % voters, "stopped")
+            cluster.moved.add(node)
+            cluster.run(node)
+        assert set(cluster.await_voters().values()) == set(before.values())
+        assert len(cluster.hashes()) == 1
 
 
 def test_a_member_warns_while_its_settings_and_the_member_list_disagree(tmp_path: Path) -> None:
