@@ -1,8 +1,8 @@
 """Detects a stale --initial-cluster in a node's settings, which must not be used for a restore.
 
-Each member is restored on its own machine, and the cluster's id follows from its --initial-cluster. Different lists
-therefore create different clusters. A node reads the setting only while its data directory is empty, so after a
-membership change every machine keeps the list from its first start:
+Each member is restored on its own machine, and members with different lists form different clusters. A node reads the
+setting only while its data directory is empty, so after a membership change every machine keeps the list from its first
+start:
 
     n1, n2    initial-cluster = n1, n2, n3                 lacks n4, which a later backup records
     n4        initial-cluster = n1, n2, n4    "existing"   shows the change even if the backup is older
