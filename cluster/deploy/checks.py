@@ -134,7 +134,10 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
     member_hosts = {*map(settings.host_of, (*machine.peer_urls, *settings.listed(wanted, peers[0]))), ""}
     differs_from_member_list = machine.member is not None and set(machine.member.peer_urls) != set(machine.peer_urls)
     if host.address not in member_hosts or (changes_peer_urls and differs_from_member_list):
-        yield f"{alias} is a member at {machine.peer_urls[0]}: its address cannot change; replace the member instead"
+        yield (
+            f"{alias} is a member at {machine.peer_urls[0]}: its address cannot change. To rejoin it at the new one "
+            f"while the others serve, stop it, move {data.path} away, and add REMOVE={machine.name}"
+        )
     if settings.text_of(wanted.get("force-new-cluster")).lower() in ("true", "1"):
         yield f"{alias}: remove force-new-cluster from {CONFIG}; at its next start it would drop the other members"
 

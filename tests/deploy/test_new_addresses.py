@@ -24,7 +24,7 @@ def renumber(world, alias):
 def test_hosts_rejoin_at_new_addresses_once_their_data_is_moved_away(world):
     for alias in ("h1", "h2", "h3"):
         renumber(world, alias)
-        refused(world, "its address cannot change", remove=(alias,))
+        refused(world, "its address cannot change. To rejoin it at the new one", remove=(alias,))
         world.change(alias, data=None)
         world.run(remove=(alias,))
         world.check_converged()
