@@ -10,7 +10,7 @@ Code marks each stretch of work that can take long as an *activity*. What is sho
 
 The lines are written by a thread, so they also come while the work is blocked. They need `logged()`, in which both
 programs run their commands. Its schedule spans all activities, so a series of short ones is reported too. Nothing is
-written while no activity is open, as at a prompt or during a watch.
+written while no activity is open, as at a prompt or during a watch, or after `keep_out_of_output()`.
 
 Logs are kept and shared, so labels and details must not contain values or credentials. Numbers have no separators.
 """
@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import io
 import os
+import stat
 import sys
 import threading
 from collections import Counter
@@ -112,6 +113,21 @@ def logged(write: Callable[[str], None] | None = None) -> Iterator[None]:
     finally:
         _log = outer
         log.close()
+
+
+def errors_join_output() -> bool:
+    """Whether standard error leads to the same file or pipe as standard output, as with `2>&1` or nohup."""
+    try:
+        output, errors = os.fstat(sys.stdout.fileno()), os.fstat(sys.stderr.fileno())
+    except io.UnsupportedOperation:
+        return False
+    return os.path.samestat(output, errors) and not stat.S_ISCHR(output.st_mode)
+
+
+def keep_out_of_output() -> None:
+    """Write no more lines if they would land in standard output. It is for a command that prints data as it goes."""
+    if _log and errors_join_output():
+        _log.close()
 
 
 def _write_line(text: str) -> None:

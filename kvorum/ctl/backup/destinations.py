@@ -8,6 +8,7 @@ import sys
 from typing import BinaryIO, Protocol
 
 from kvorum._shared.backup.store import is_bucket
+from kvorum._shared.cli import progress
 from kvorum.ctl.base import advice
 from kvorum.ctl.base.errors import Exit, Failure
 
@@ -37,7 +38,7 @@ class File:
 
 
 class StandardOutput:
-    """Writes a snapshot to standard output. The constructor raises Failure if that is a terminal.
+    """Writes a snapshot to standard output. The constructor raises Failure if that is a terminal, or gets messages too.
 
     It stays one chunk behind until the last. So the output of a failed download ends inside the database, and no
     program takes it for a whole database that merely has no checksum.
@@ -46,6 +47,12 @@ class StandardOutput:
     def __init__(self) -> None:
         if sys.stdout.isatty():
             raise Failure(Exit.BAD_ARGS, "a snapshot is not written to a terminal: redirect it, or name a file")
+        if progress.errors_join_output():
+            raise Failure(
+                Exit.BAD_ARGS,
+                "messages would damage the snapshot, because standard error leads to the same place, as with 2>&1 or "
+                "nohup. Redirect it with 2>FILE",
+            )
         self._output = getattr(sys.stdout.buffer, "raw", sys.stdout.buffer)  # unbuffered, so that errors show at once
         self._withheld = b""
         self.written_bytes = 0

@@ -7,6 +7,7 @@ import base64
 import json
 import sys
 
+from kvorum._shared.cli import progress
 from kvorum._shared.printable import printable
 from kvorum.ctl.base import go_format
 from kvorum.ctl.base.options import Settings
@@ -17,6 +18,7 @@ class PagedOutput:
 
     def __init__(self, settings: Settings, field: str) -> None:
         settings.printer().refuse("fields", "protobuf", "table")
+        progress.keep_out_of_output()
         self.json = settings.write_out == "json"
         self._hex = settings.hex
         self._opening = f'{{"{field}":['

@@ -83,6 +83,7 @@ def export(
         format = settings.write_out
     elif settings.write_out != format:
         settings.ignore_format()
+    progress.keep_out_of_output()
     with settings.connected() as client, progress.task("Exporting"):
         keys = Export(client, prefix, revision_of(client, moment, "--rev"), with_leases=with_leases)
         try:

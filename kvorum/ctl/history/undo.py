@@ -76,6 +76,7 @@ def diff(
         if moment.time is not None:
             announce(flag, moment.time)
     needs_present = last is None
+    progress.keep_out_of_output()
     with archives.sources(settings, keys.start, needs_present=needs_present, **archive) as found, ExitStack() as stack:
         stack.enter_context(progress.task("Comparing"))
         client = cast(SyncClient, found.client)  # the steps that read a backup do not use it

@@ -211,6 +211,7 @@ def get(settings: Settings, words: tuple[bytes, ...], **options: Any) -> None:
         raise Failure(Exit.BAD_ARGS, "--count-only is only for `--write-out=fields`")
     printer = settings.printer(values_only=options["print_value_only"])
     printer.refuse("table")
+    progress.keep_out_of_output()
     with settings.connected() as client, progress.task("Reading"):
         if not options["stream"]:
             printer.get(_call(client, Method.RANGE, request, pb.RangeResponse, idempotent=True))

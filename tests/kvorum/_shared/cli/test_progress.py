@@ -8,11 +8,13 @@ import re
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 import pytest
 
 from kvorum import errors
 from kvorum._shared.cli import progress
+from kvorum.ctl import main
 from tests.kvorum.fake import FakeNode
 from tests.support.ctl import ctl
 from tests.timing import eventually
@@ -173,3 +175,26 @@ def test_a_command_reports_while_it_waits(monkeypatch: pytest.MonkeyPatch, comma
         code, output, _ = ctl(f"--endpoints={node.address}", "--command-timeout=60s", *command.split())
     assert (code, output) == (1, b"")
     assert f" s: {label}" in lines[0]
+
+
+@pytest.mark.parametrize("is_joined", [True, False])
+@pytest.mark.parametrize("command", ["get a", "ls", "du", "grep a", "export", "diff --from 1", "history a", "defrag"])
+def test_no_line_lands_among_printed_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, is_joined: bool
+) -> None:
+    is_reporting = set()
+
+    def refuse(_: object) -> errors.KvorumError:
+        is_reporting.add(progress._log is not None and not progress._log._ended.is_set())
+        return errors.PermissionDenied()
+
+    with (
+        open(tmp_path / "output", "a") as output,
+        open(tmp_path / ("output" if is_joined else "log"), "a") as messages,
+        FakeNode(refuse) as node,
+        monkeypatch.context() as patch,
+    ):
+        patch.setattr(sys, "stdout", output)
+        patch.setattr(sys, "stderr", messages)
+        main.main([f"--endpoints={node.address}", *command.split()])
+    assert is_reporting == {command == "defrag" or not is_joined}

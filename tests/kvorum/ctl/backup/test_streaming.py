@@ -72,11 +72,11 @@ def break_connection(monkeypatch: pytest.MonkeyPatch, after_chunks: int) -> None
 
 
 @contextmanager
-def saving(member: Member, output: int) -> Iterator[subprocess.Popen[bytes]]:
+def saving(member: Member, output: int, messages: int = subprocess.PIPE) -> Iterator[subprocess.Popen[bytes]]:
     """Run the command in a process, and close the descriptor `output` in this one."""
     with FakeNode(member.respond) as node:
         command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={node.address}", "snapshot", "save", "-"]
-        with subprocess.Popen(command, stdout=output, stderr=subprocess.PIPE, env=environment()) as process:
+        with subprocess.Popen(command, stdout=output, stderr=messages, env=environment()) as process:
             os.close(output)
             try:
                 yield process
@@ -132,6 +132,18 @@ def test_a_closed_pipe_is_an_error() -> None:
         assert process.communicate()[1] == b"Error: cannot write the snapshot to standard output: Broken pipe\n"
         assert process.returncode == 6
         assert member.cancelled.wait(HANG_SECONDS)
+
+
+def test_an_output_that_gets_the_messages_too_is_refused() -> None:
+    reading, writing = os.pipe()
+    with saving(member := Member(), writing, subprocess.STDOUT) as process, open(reading, "rb") as pipe:
+        assert pipe.read().endswith(b"Redirect it with 2>FILE\n")
+        assert (process.wait(), member.begun) == (128, 0)
+
+
+def test_output_and_messages_can_both_be_discarded() -> None:
+    with saving(Member(), os.open(os.devnull, os.O_WRONLY), subprocess.STDOUT) as process:
+        assert process.wait(HANG_SECONDS) == 0
 
 
 def test_a_terminal_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
