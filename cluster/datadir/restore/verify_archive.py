@@ -91,7 +91,9 @@ def verify(archive: Archive, directory: str | None) -> Report:
     """Restore and check every chain of the archive. If retention removes all of them meanwhile, start over with the new
     ones. Raises OSError, and the errors of the archive's store and of decryption."""
     for _ in range(ATTEMPTS):
-        report = _verify(archive, archive.catalogue(), directory)
+        with progress.clock("Listing"):
+            catalogue = archive.catalogue()
+        report = _verify(archive, catalogue, directory)
         if report.snapshots or report.faults:
             return report
     raise ArchiveError(f"{archive.location} was not verified: its snapshots expire faster than they can be checked")
@@ -144,7 +146,7 @@ def _check_segments(archive: Archive, chains: list[Chain], report: Report) -> No
         return ""
 
     segments = (segment for segment, _ in archive.listed(oldest.snapshot.history, oldest.snapshot.point.position))
-    with ThreadPoolExecutor(READ_AHEAD_SEGMENTS) as pool, progress.task("Reading the changes") as show:
+    with ThreadPoolExecutor(READ_AHEAD_SEGMENTS) as pool, progress.clock("Reading the changes") as show:
         while some := list(islice(segments, 100)):
             report.segments += len(some)
             for text in filter(None, pool.map(damage_of, some)):

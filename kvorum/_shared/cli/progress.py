@@ -31,6 +31,7 @@ from typing import Protocol
 
 STEPS = 1000
 LINE_SECONDS = 10.0
+_CLOCK_SECONDS = 1.0
 _REDRAW_SECONDS = 0.1
 _ERASE = "\r\x1b[K"
 
@@ -207,7 +208,7 @@ def clock(label: str) -> Iterator[Update]:
         line = Status()
 
         def show() -> None:
-            while not ended.wait(1.0):
+            while not ended.wait(_CLOCK_SECONDS):
                 line.show(f"{_described()} ... {monotonic() - began:.0f} s")
             line.erase()
 
