@@ -27,6 +27,8 @@ OWN_WAL_FILES = "kvorum's files out of {} (etcd's stay: `member`, *.tmp, and tho
 placeholder is for that directory."""
 _WAL_FILE = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal(\.broken)?")
 _PREALLOCATED = {"0.tmp", "1.tmp"}
+_CLOSING_SECONDS = 2.0
+"""How long etcd may take from deleting the preallocated file to its last write to the WAL."""
 
 
 class Refused(Exception):
@@ -53,9 +55,20 @@ class Files(NamedTuple):
             return True
 
     def is_wal_closed(self) -> bool:
-        """Whether etcd has closed its WAL, as it does when SIGTERM stops it. While the WAL is open, etcd keeps a
-        preallocated file beside it, which remains after a kill or a crash. Raises OSError."""
-        return bool(self.wal) and _PREALLOCATED.isdisjoint(os.listdir(self.wal[0].parent))
+        """Whether etcd is known to have closed its WAL, as it does when SIGTERM stops it. Raises OSError.
+
+        etcd then deletes a preallocated file from the WAL's folder, flushes the WAL, and commits its database. That
+        file remains after a kill or a crash, but a copy or a cleanup may omit it, so the times must agree too.
+        """
+        if not self.wal:
+            return False
+        folder = self.wal[-1].parent
+        flushed = self.wal[-1].stat().st_mtime
+        return (
+            _PREALLOCATED.isdisjoint(os.listdir(folder))
+            and folder.stat().st_mtime >= flushed - _CLOSING_SECONDS
+            and self.database.stat().st_mtime >= flushed
+        )
 
     @contextmanager
     def locked(self) -> Iterator[int]:

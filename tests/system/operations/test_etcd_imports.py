@@ -10,6 +10,7 @@ import shutil
 import signal
 import subprocess
 import threading
+import time
 import urllib.request
 from contextlib import contextmanager, suppress
 from http.client import HTTPException
@@ -157,6 +158,26 @@ def test_the_printed_steps_lose_no_write_of_clients_that_were_not_stopped(tmp_pa
     newest = reached.index(max(reached))
     assert all(etcd.import_from(newest))
     assert etcd.keys(newest) >= acknowledged
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_copy_without_temporary_files_does_not_hide_a_kill(tmp_path, ports, version):
+    etcd = Members(version, tmp_path, ports.base)
+    with etcd.running():
+        for api in etcd.apis:
+            api.put("a")
+        for api in etcd.apis:
+            api.call("kv/range", key=b64("a"))
+            api.snapshot()  # commits the database
+        committed = time.time()
+        eventually(lambda: time.time() > committed + 0.02, what="the next tick of the files' clock")
+        etcd.apis[0].put("last")  # no member writes its commit index to disk
+        etcd.stop(signal.SIGKILL, 0, 1, 2)
+    for data in etcd.data:
+        killed = data.rename(data.with_suffix(".killed"))
+        shutil.copytree(killed, data, ignore=shutil.ignore_patterns("*.tmp"))
+        shutil.rmtree(killed)
+    assert not all(etcd.import_from(0)) or "last" in etcd.keys(0)
 
 
 CHANGES = {
