@@ -19,6 +19,7 @@ from cluster.datadir.unusable import UnusableDataDir
 from cluster.runtime.exits import Exit
 from storage.log import wal
 from tests.datadir.databases import database
+from tests.support.os_errors import failing
 
 URLS = {id: f"http://127.0.0.1:{id}" for id in (1, 2, 3, 4)}
 
@@ -120,3 +121,21 @@ def test_denied_access_in_the_image(image: Path, monkeypatch) -> None:
     elsewhere = access.explain(PermissionError(errno.EACCES, "", str(image.parent / "data")))
     assert "is not on a volume" in elsewhere
     assert "chown" not in elsewhere
+
+
+@pytest.mark.parametrize("fault", ["damaged", "unreadable"])
+def test_a_snapshot_is_not_restored_beside_files_of_etcd_that_cannot_be_compared(tmp_path, monkeypatch, capsys, fault):
+    monkeypatch.setenv(wal.TEST_VARIABLE, str(1 << 20))
+    data = etcd_directory(tmp_path / "data")
+    (tmp_path / "saved").write_bytes(database(1))
+    if fault == "damaged":
+        (data / etcd_files.DATABASE).write_bytes(bytes(32768))
+    else:
+        monkeypatch.setattr(etcd_files.Files, "locked", failing(errno.EACCES))
+    command = ["snapshot", "restore", str(tmp_path / "saved"), "--skip-hash-check", "--data-dir", str(data)]
+    assert main.main(command) == Exit.USAGE
+    remedy = f"move `member` out of {data}" if fault == "damaged" else f"move {data}/member away"
+    assert capsys.readouterr().err.endswith(f"{remedy}\n")
+    assert os.listdir(data) == ["member"]
+    (data / "member").rename(tmp_path / "member")
+    assert main.main(command) == 0

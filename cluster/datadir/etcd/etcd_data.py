@@ -10,8 +10,8 @@ The *receipt* is a file in which a member records which data of etcd it has impo
 
 The databases of a larger cluster's members differ, and all must import the same one, so that takes an operator. An
 explicit restore beside etcd's files replaces their data, and therefore enters it into the receipt too. It is refused
-if its source lacks a write that this member of etcd may have acknowledged. So a source that every member accepts has
-every acknowledged write.
+if its source lacks a write that this member of etcd may have acknowledged, or if those files cannot be read. So a
+source that every member accepts has every acknowledged write.
 """
 
 from __future__ import annotations
@@ -114,11 +114,27 @@ def check_not_older(source: Database, name: str, config: NodeConfig) -> None:
             continue
         try:
             files = etcd_files.find(database, config.wal_dir)
-            if shortfall := _shortfall(source, files):
-                raise Refused(_not_replaceable(name, shortfall, files, config))
-        except (Damaged, PermissionError) as error:  # a snapshot is the remedy for such files
+            shortfall = _shortfall(source, files)
+        except PermissionError as error:
+            raise Refused(
+                f"cannot tell whether {name} has all writes of the etcd in {database.parents[1]}: {error}. Let this "
+                f"user read etcd's files, or move {access.away(_unreadable(database))}{access.where_to_act(database)}"
+            ) from error
+        except Damaged as damage:
             etcd_history.revision(source)  # raises if the damage is the source's
-            log.warn(f"cannot tell whether {name} has all writes of the etcd in {database.parents[1]}: {error}")
+            raise Refused(
+                f"cannot tell whether {name} has all writes of the etcd in {database.parents[1]}, whose files are "
+                f"damaged: {damage}. To restore it anyway, {_set_aside(name, files, config)}"
+            ) from damage
+        if shortfall:
+            raise Refused(_not_replaceable(name, shortfall, files, config))
+
+
+def _unreadable(database: Path) -> Path:
+    """The directory to move away if this user cannot read etcd's database or WAL: `member`, or its parent if even that
+    cannot be searched."""
+    member = database.parents[1]
+    return member if os.path.isdir(member) else member.parent
 
 
 def _shortfall(source: Database, files: Files) -> str:
@@ -165,13 +181,18 @@ def _shortfall(source: Database, files: Files) -> str:
 
 def _not_replaceable(name: str, shortfall: str, files: Files, config: NodeConfig) -> str:
     """The refusal for the file `name`, which has this `shortfall` against etcd's files."""
-    member = files.database.parents[1]
-    keep = "keep it elsewhere, and " if Path(name).resolve().is_relative_to(member.resolve()) else ""
     return (
-        f"{name} cannot replace the data of the etcd in {member}, because it {shortfall}. All members need the same "
-        "file: where a restore has succeeded, move everything but `member` out of the data directory, and repeat it. "
-        f"To restore this file anyway, and lose etcd's other writes, {keep}{_start_without(files, config)}"
+        f"{name} cannot replace the data of the etcd in {files.database.parents[1]}, because it {shortfall}. All "
+        "members need the same file: where a restore has succeeded, move everything but `member` out of the data "
+        "directory, and repeat it. To restore this file anyway, and lose etcd's other writes, "
+        f"{_set_aside(name, files, config)}"
     )
+
+
+def _set_aside(name: str, files: Files, config: NodeConfig) -> str:
+    """The advice that lets the file `name` be restored without a comparison with etcd's files."""
+    is_among_them = Path(name).resolve().is_relative_to(files.database.parents[1].resolve())
+    return f"{'keep it elsewhere, and ' if is_among_them else ''}{_start_without(files, config)}"
 
 
 def _stopped_state(files: Files) -> State:
@@ -188,7 +209,10 @@ def _stopped_state(files: Files) -> State:
             except Damaged as damage:
                 raise Refused(f"{_holder(files)} that is damaged: {damage}. {_discard(files)}") from damage
     except Damaged as damage:
-        raise Refused(f"{_holder(files)} whose database is damaged: {damage}. Restore a snapshot") from damage
+        remedy = f"Restore a snapshot, but first move `member` out of {files.database.parents[2]}"
+        raise Refused(
+            f"{_holder(files)} whose database is damaged: {damage}. {remedy}{access.where_to_act(files.database)}"
+        ) from damage
 
 
 def _check_complete(files: Files, state: State) -> None:
