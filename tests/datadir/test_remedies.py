@@ -139,3 +139,11 @@ def test_a_snapshot_is_not_restored_beside_files_of_etcd_that_cannot_be_compared
     assert os.listdir(data) == ["member"]
     (data / "member").rename(tmp_path / "member")
     assert main.main(command) == 0
+
+
+def test_a_restore_is_repeated_without_the_files_in_a_separate_wal_directory(tmp_path: Path, capsys) -> None:
+    data = etcd_directory(tmp_path / "data")
+    (tmp_path / "older").write_bytes(database(0))
+    directories = ["--data-dir", str(data), "--wal-dir", str(tmp_path / "wal")]
+    assert main.main(["snapshot", "restore", str(tmp_path / "older"), "--skip-hash-check", *directories]) == Exit.USAGE
+    assert f"but `member` out of {data}, and kvorum's files out of {tmp_path / 'wal'} (" in capsys.readouterr().err

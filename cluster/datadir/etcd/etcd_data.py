@@ -181,11 +181,11 @@ def _shortfall(source: Database, files: Files) -> str:
 
 def _not_replaceable(name: str, shortfall: str, files: Files, config: NodeConfig) -> str:
     """The refusal for the file `name`, which has this `shortfall` against etcd's files."""
+    member = files.database.parents[1]
     return (
-        f"{name} cannot replace the data of the etcd in {files.database.parents[1]}, because it {shortfall}. All "
-        "members need the same file: where a restore has succeeded, move everything but `member` out of the data "
-        "directory, and repeat it. To restore this file anyway, and lose etcd's other writes, "
-        f"{_set_aside(name, files, config)}"
+        f"{name} cannot replace the data of the etcd in {member}, because it {shortfall}. All members need the same "
+        f"file: where a restore has succeeded, move {_own_files(member, config)}, and repeat it. To restore this file "
+        f"anyway, and lose etcd's other writes, {_set_aside(name, files, config)}"
     )
 
 
@@ -356,11 +356,8 @@ def _two_stores(directory: Path, found: Data, config: NodeConfig) -> str:
     """
     data = Path(config.data_dir)
     wal = Path(config.wal_dir)
-    has_own_wal = wal.is_relative_to(directory)
-    own = f"everything but `member` out of {data}" if directory.parent == data else access.away(data)
-    if has_own_wal or not wal.is_relative_to(data):
-        own += f", and {etcd_files.OWN_WAL_FILES.format(wal)}"
-    etcds = access.away(directory / "snap" if has_own_wal else directory)
+    own = _own_files(directory, config)
+    etcds = access.away(directory / "snap" if wal.is_relative_to(directory) else directory)
     where = access.where_to_act(directory, data, wal)
     if found.content == UNREADABLE:
         return (
@@ -372,6 +369,16 @@ def _two_stores(directory: Path, found: Data, config: NodeConfig) -> str:
         f"{what} {directory}, but this member has other data in {data}. To start from etcd's data, move {own}. To "
         f"keep the member's data, move {etcds}{where}"
     )
+
+
+def _own_files(directory: Path, config: NodeConfig) -> str:
+    """The words that follow "move" in advice to take away the member's data, but not etcd's folder `directory`."""
+    data = Path(config.data_dir)
+    wal = Path(config.wal_dir)
+    own = f"everything but `member` out of {data}" if directory.parent == data else access.away(data)
+    if wal.is_relative_to(directory) or not wal.is_relative_to(data):
+        own += f", and {etcd_files.OWN_WAL_FILES.format(wal)}"
+    return own
 
 
 def _databases(config: NodeConfig, others: Iterable[Path] = ()) -> Iterator[Path]:
