@@ -43,7 +43,7 @@ TURN_SECONDS = 60
 PATIENCE_HEARTBEATS = 50
 """For how many heartbeat intervals a caller that has passed a command keeps asking until the answer is yes.
 
-That covers an election, and the 10 intervals after which a restarted member has met all others.
+That covers an election, and the 10 intervals after which a restarted member has met all members of 0.8.0.
 """
 PATIENCE_SECONDS_MIN = 5.0
 QUEUE_SECONDS_MAX = 300.0

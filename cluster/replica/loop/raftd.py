@@ -63,6 +63,7 @@ from cluster.ipc.message_types import (
 )
 from cluster.ipc.peer_messages import (
     DurableIndex,
+    Introduced,
     Introduction,
     PeerRefusal,
     PeerRequest,
@@ -149,6 +150,7 @@ class Raftd:
         self._released = 0
         self._newest_segment = 0
         self._ticks = 0
+        self._has_met_peer = False  # a link has begun to work since the last DurableIndex was sent
         self._status = Status(0, 0, 0, 0)
         self._snapshots = Snapshots(self, link, parts.peers)
 
@@ -245,6 +247,7 @@ class Raftd:
 
     def _from_peer(self, item: Input) -> None:
         """Handle what the links report about the peers, apart from the core's messages."""
+        self._has_met_peer |= isinstance(item, Introduction | Introduced | PeerReconnected)
         match item:
             case PeerRequest():
                 self._calls.on_request(item)
@@ -392,6 +395,8 @@ class Raftd:
             self.identity.send_members()
             self._release()
             self.identity.promote_self()
+        elif self.identity.participates and self._has_met_peer:
+            self._send_durable_index()  # until it arrives, another follower reports the link as broken
         self._snapshots.tick()
         self._look_ahead()
         self._send_status(always=True)
@@ -427,6 +432,7 @@ class Raftd:
         )
 
     def _send_durable_index(self) -> None:
+        self._has_met_peer = False
         self.link.send_durable_index(self._retention.durable(self.core.id), self._health.can_lead)
 
     def _send_status(self, always: bool = False) -> None:

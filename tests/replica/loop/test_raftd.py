@@ -16,6 +16,7 @@ from cluster.ipc.message_types import (
     ForwardRequest,
     ForwardResponse,
     MoveLeader,
+    PeerReconnected,
     Propose,
     ReadFailed,
     ReadIndex,
@@ -25,7 +26,7 @@ from cluster.ipc.message_types import (
     Stopping,
     Tick,
 )
-from cluster.ipc.peer_messages import DurableIndex, PeerRequest, PeerResponse
+from cluster.ipc.peer_messages import DurableIndex, Introduced, Introduction, PeerRequest, PeerResponse, Verdict
 from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import DropReason, MessageType
@@ -423,6 +424,19 @@ def test_a_leader_that_cannot_commit_fails_its_reads() -> None:
     assert harness.sent_to_apply(ReadFailed) == [ReadFailed(session, 5)]
 
 
+@pytest.mark.parametrize("sign", [Introduction(2, 5), Introduced(2, 5, Verdict.STARTED, 0), PeerReconnected(2)])
+def test_a_member_reports_to_a_peer_at_the_first_tick_after_their_link_has_begun_to_work(sign: object) -> None:
+    harness = RaftdHarness(terms=(1,), hard_state=HardState(1, 0, 1))
+    harness.attach(1)
+    harness.tick()
+    harness.floors.clear()
+    harness.turn(sign, sign)
+    harness.tick()
+    assert len(harness.floors) == 1
+    harness.tick(2)
+    assert len(harness.floors) == 1
+
+
 # ---- the log's beginning
 
 
@@ -435,7 +449,7 @@ def test_the_log_releases_what_its_own_store_has_on_disk_and_no_other_member_nee
     harness.turn(DurableIndex(2, 4))
     assert (harness.wal.released, harness.core.log.first_index) == (4, 5)
     harness.tick(DURABLE_INDEX_TICKS)
-    assert harness.floors == [8]
+    assert harness.floors == [8, 8], "after the introductions, and when the period has passed"
     harness.tick(REACH_TICKS + 1)
     assert harness.wal.released == 8 - CATCH_UP, "member 2 was silent for long"
     harness.wal.too_much = 9
