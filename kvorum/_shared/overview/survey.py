@@ -28,7 +28,7 @@ CHANGES = 200
 SETTLE_SECONDS = 3.0
 """How long a command waits for a survey that is settled, before it believes one that is not.
 
-By default, an election takes one or two seconds, and a restarted member has met all others within two.
+By default, an election takes one or two seconds. A restarted member has met all others after a few heartbeat intervals.
 """
 _PAUSE_SECONDS = 0.25
 
@@ -209,6 +209,9 @@ class Surveyor:
         """
         deadline = time.monotonic() + settle_seconds
         survey = self._survey()
+        if survey.complete and not any(one.read_error for one in survey.members):
+            # Nobody is silent, so repetitions are quick. The time so far may have gone to a member that was starting.
+            deadline = time.monotonic() + settle_seconds
         while not survey.is_settled and time.monotonic() + _PAUSE_SECONDS < deadline:
             time.sleep(_PAUSE_SECONDS)
             survey = self._survey()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from types import SimpleNamespace
 
 import pytest
 
@@ -99,3 +100,24 @@ def test_a_survey_can_wait_for_the_links_of_a_restarted_member(at_first: dict[st
 
     assert not Surveyor(ask, ["a:1"]).survey().is_settled
     assert Surveyor(ask, ["a:1"]).survey(settle_seconds=60).is_settled
+
+
+@pytest.mark.parametrize("reachable", [["a:1", "tcp://b:2381"], ["a:1"]])
+def test_a_slow_survey_is_repeated_unless_a_member_is_silent(
+    reachable: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first survey waits for a member that is starting, and then finds it without links."""
+    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now, time=lambda: 0.0, sleep=lambda _: None)
+    monkeypatch.setattr("kvorum._shared.overview.survey.time", clock)
+    network = Network(*reachable)
+    reports = [links([2], unreachable=[2], silent_urls=[2]), links([2])]
+
+    def ask(endpoint: str, method: Method, request: bytes) -> bytes:
+        if (endpoint, method) == ("a:1", Method.STATUS) and request:
+            clock.now += 5
+            status = seen(1, metrics=reports.pop(0)).status
+            status.leader = 0 if reports else 1
+            return status.SerializeToString()
+        return network.ask(endpoint, method, request)
+
+    assert Surveyor(ask, ["a:1"]).survey(settle_seconds=3).is_settled == (len(reachable) == 2)
