@@ -49,7 +49,7 @@ def health(settings: Settings, archive: str | None) -> None:
     its changes to verify their checksums. Exits with 0 only if it finds no problem.
 
     It also says to which release the cluster can go back: on a terminal, in JSON, and whenever a member has
-    compatible-with.
+    compatible-with. --command-timeout limits the whole query of the members, so raise it for distant ones.
     """
     settings.printer().refuse("fields", "protobuf", "table")
     try:
