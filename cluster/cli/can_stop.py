@@ -21,6 +21,7 @@ from collections.abc import Iterator, Sequence
 from http.client import HTTPException
 from urllib.parse import urlsplit
 
+from cluster.cli.published_links import read_links
 from cluster.cli.running_node import RunningNode, find_data_dir, runs
 from cluster.runtime.metrics import metrics_socket_path
 from kvorum import errors
@@ -166,6 +167,7 @@ class _Member:
         self._url = node.settings["listen_native"]
         self._metrics_socket = metrics_socket_path(node.run_dir)
         self._curve = node.curve
+        self._tls = node.settings.get("tls")
         self._caller = node.caller
 
     def ask(self, endpoint: str, method: Method, request: bytes) -> bytes:
@@ -179,18 +181,21 @@ class _Member:
         survey = Surveyor(self.ask, [self._url]).survey(SETTLE_SECONDS)
         own = [member for member in survey.members if member.id == self._id]
         self.votes = not any(member.is_learner or is_unadmitted(member) for member in own)
+        if len(survey.members) > 1:
+            read_links([one for one in survey.members if one.takes_part and one.unreachable is None], self._tls)
         verdict = can_stop(survey, self._id)
         if verdict.answer in (Answer.YES, Answer.ONLY_VOTER):
             return verdict
         # Members that could not be surveyed may be alive all the same. Finding that out takes seconds, so it is done
         # only if the answer so far is no or unknown.
-        return can_stop(survey, self._id, self._in_contact(survey))
+        in_contact = self._in_contact(survey)
+        read_links([one for one in survey.members if one.id in in_contact], self._tls)
+        return can_stop(survey, self._id, in_contact)
 
     def _in_contact(self, survey: Survey) -> set[int]:
         """The IDs of the members that are alive, although their settings keep this member from surveying them.
 
         A member counts as alive if this member's metrics show new peer traffic from it within CONTACT_SECONDS.
-        Its links to the other members are known only as far as those report them.
         """
         closed = {one.id for one in survey.members if one.status is None and one.endpoint and self._is_closed(one)}
         if not closed:

@@ -44,6 +44,7 @@ class Seen:
         self.has_started = bool(member.name or endpoint)
         self.is_founder = False  # it is known to be one of the cluster's initial members
         self.peer_urls = list(member.peerURLs)
+        self.client_urls = list(member.clientURLs)
         self.status: pb.StatusResponse | None = None
         self.error = ""
         self.misdirected = False
