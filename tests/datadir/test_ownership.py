@@ -103,6 +103,13 @@ def test_the_settings_are_compared_with_the_present_members(
     assert [warning.split()[0] for warning in warnings] == ignored
 
 
+@pytest.mark.parametrize("text", ["", '[[ID, "http://10', "[ID]"])
+def test_a_damaged_roster_is_ignored(tmp_path: Path, text: str) -> None:
+    first = start(tmp_path, FIRST)
+    (tmp_path / roster.FILE).write_text(text.replace("ID", str(first.member_id)))
+    assert identity(start(tmp_path, FIRST)) == identity(first)
+
+
 def test_only_auto_join_lets_an_empty_member_advertise_an_unlisted_address(tmp_path: Path) -> None:
     """It restores no backup either, which would found a cluster. That also holds for its second start."""
     moved = FIRST | {"data-dir": str(tmp_path), "initial-advertise-peer-urls": url(11), "initial-backup": "/a.db"}

@@ -230,6 +230,9 @@ class Participation:
         sender, log_id = introduction
         if not self._is_log_checked:  # this member's log may be the wrong one, so its verdict would be worthless
             return
+        # A response would let the other founders begin with a wrong list, and they would ignore its correction.
+        if self._applicant is not None and self._applicant.is_unlisted:
+            return
         recorded = self._peer_logs.record(sender, log_id)
         # The disk is full, so the ID is not recorded. The peer will repeat its introduction.
         if recorded is None:

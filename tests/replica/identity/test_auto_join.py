@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.config.node import resolve
-from cluster.ipc.peer_messages import ApplicationRequest, DurableIndex, Verdict
+from cluster.ipc.peer_messages import ApplicationRequest, DurableIndex, Introduction, Verdict
 from cluster.replica.identity.auto_join.applicant import QUIET_TICKS, ROUND_TICKS, Applicant
 from cluster.replica.identity.auto_join.messages import Application, Consent, Response, unpack_response
 from cluster.replica.identity.auto_join.sponsor import Policy
@@ -111,6 +111,19 @@ def test_a_founder_closes_its_calls_before_the_first_election():
     assert harness.identity.participates
     assert not harness.identity.has_begun
     assert around.events == [None, "closed"]
+
+
+@pytest.mark.parametrize(
+    ("conflict", "joined", "responds"), [("", False, True), ("differs", False, False), ("differs", True, True)]
+)
+def test_a_founder_at_an_unlisted_address_does_not_count_as_an_empty_one(conflict, joined, responds):
+    around = Surroundings([])
+    evidence = Evidence()
+    config = resolve({"auto-join": "true"})._replace(address_conflict=conflict, joined=joined)
+    harness = RaftdHarness(evidence=evidence, applicant=Applicant(config, evidence, around, around, around, new_id=77))
+    harness.attach(verdict=None)
+    harness.turn(Introduction(2, 5))
+    assert ((2, 5, Verdict.EMPTY) in harness.introductions) == responds
 
 
 def response(sender, *, leads=False, consent=Consent.GIVEN, cluster_id=9):

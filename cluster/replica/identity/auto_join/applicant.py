@@ -96,8 +96,9 @@ class Applicant:
         self._logger = logger
         self._new_id = new_id
         self._own = next(member for member in config.members if member.id == config.member_id)
-        self._is_unlisted = bool(config.address_conflict) and not config.joined
-        self._own_addresses = config.advertise_peers if self._is_unlisted else self._own.addresses
+        self.is_unlisted = bool(config.address_conflict) and not config.joined
+        """Whether --initial-cluster, from which the present ID comes, has this member at other addresses."""
+        self._own_addresses = config.advertise_peers if self.is_unlisted else self._own.addresses
         self._responses: dict[tuple[int, int], tuple[int, Response]] = {}  # by cluster and sender, with their ticks
         self._announced: Mapping[int, str] = {}  # the peer URLs of the members, as one of them has last sent them
         self._target = target
@@ -150,7 +151,7 @@ class Applicant:
             return
         elif self._follow_move(newest.membership):
             self._responses.clear()  # they concern the former addresses
-        elif self._is_unlisted and not self._is_advertised_in({**newest.membership.urls, **newest.membership.removed}):
+        elif self.is_unlisted and not self._is_advertised_in({**newest.membership.urls, **newest.membership.removed}):
             reason = (
                 f"{self._config.address_conflict}, and the cluster has no member at the advertised URL. Correct one of "
                 "the two, or give the member that URL with `kvorumctl member update`"
@@ -277,7 +278,7 @@ class Applicant:
         names = [member.name for member in self._config.peers if member.id in self._evidence.silent]
         if self._evidence.is_barred or self._config.joined:
             return f"{reason}. One did before, so this member begins no new cluster. {BEGIN_AGAIN}"
-        if self._is_unlisted:
+        if self.is_unlisted:
             return f"{reason}, and it founds none, because {self._config.address_conflict}"
         if must_apply or not names:
             return reason
