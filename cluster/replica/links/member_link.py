@@ -29,10 +29,12 @@ too. That is cheap except for proposals, and the carrier takes each of those onl
 
 When the member's peer URLs change, a confirmed dialled connection stays until the member has answered at a new one
 (peer_scout.py). Otherwise, updating all URLs before the restarts would end the quorum that could take them back. Once
-that connection has ended, the old URL is never dialled again: another machine may have it by then, or it may lack TLS.
+that connection has ended, this link does not dial the old URL again: another machine may have it by then, or it may
+lack TLS. A restarted member begins with the URLs in its store, which can be the old ones until it learns of the update.
 
-A connection is used in both directions only if the member's URL and all of this member's peer ports agree in their use
-of TLS. Otherwise it could carry entries in plain text to an https member, or admit messages without a certificate.
+The return path is used only if the member's URL and all of this member's peer ports agree in their use of TLS. It could
+otherwise carry entries in plain text to an https member. A plain dialled connection is read only if no peer port has
+TLS, or it would admit messages without a certificate.
 """
 
 from __future__ import annotations
@@ -111,13 +113,14 @@ class MemberLink:
         return HEAD.pack(VERSION, kind, self._node.history_id, self._node.member_id, self._id)
 
     def _is_two_way(self) -> bool:
-        """Whether a connection with the member may be used in both directions: its URL and all of this member's peer
+        """Whether any connection with the member may be used in both directions: its URL and all of this member's peer
         ports must agree in their use of TLS."""
         return {encrypted(url) for url in self._node.listen_peers} == {encrypted(self.route.address)}
 
     def _dial(self) -> PeerConnections:
         dealer = sockets.peer_dealer(self.route.address, self._node.peer_tls, self._network, notify=True)
-        dealer = dealer._replace(discard_input=not self._is_two_way())
+        may_read = encrypted(self.route.address) or self._is_two_way()
+        dealer = dealer._replace(discard_input=not may_read)
         return PeerConnections(self._sockets, dealer, self.head(protocol.PING), self._network)
 
     def _redial(self) -> None:

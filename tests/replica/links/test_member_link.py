@@ -23,6 +23,7 @@ from cluster.replica.links.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
 from tests.conftest import PortBlock
 from tests.support.relay import Relay
+from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import eventually
 
 STAYER, MOVER, OTHER = 1, 2, 3
@@ -35,7 +36,7 @@ class Member:
     """A link, with the responses of the raft process to introductions and to removed members."""
 
     def __init__(self, world: World, id: int, log_id: int) -> None:
-        config = resolve({"listen-peer-urls": world.url(id), "heartbeat-interval": "10"})
+        config = resolve({"listen-peer-urls": world.url(id), "heartbeat-interval": "10"} | world.settings.get(id, {}))
         run_dir = world.directory / str(id)
         run_dir.mkdir()
         self.config = config._replace(run_dir=str(run_dir), member_id=id, members=(), cluster_id=7)
@@ -72,6 +73,7 @@ class World:
     def __init__(self, directory: Path, base: int, wal_fd: int, stack: ExitStack) -> None:
         self.directory, self._base, self.wal_fd, self._stack = directory, base, wal_fd, stack
         self.members: list[Member] = []
+        self.settings: dict[int, dict[str, str]] = {}  # further ones, by member
         self._requests = 0
 
     def url(self, place: int, scheme: str = "http") -> str:
@@ -383,6 +385,30 @@ def test_nothing_goes_in_plain_text_to_a_member_with_tls(world: World) -> None:
     world.until(lambda: Introduction(MOVER, LOGS[MOVER]) in stayer.inputs)
     world.run(10, lambda: stayer.link.send_request(MOVER, 1, b"secret"))
     assert not caller.received()
+
+
+def one_with_tls(world: World, scheme: str) -> tuple[Member, Member]:
+    """Both have certificates, and URLs with `scheme`. Only MOVER listens with TLS, so only one can dial the other."""
+    files = TlsFiles(world.directory / "tls")
+    tls = {"peer-cert-file": files.certificate, "peer-key-file": files.key, "peer-trusted-ca-file": files.ca_file}
+    world.settings = {STAYER: tls, MOVER: tls | {"listen-peer-urls": world.url(MOVER, "https")}}
+    stayer, mover = world.start(STAYER, {}), world.start(MOVER, {})
+    stayer.link.connect({MOVER: world.url(MOVER, scheme)}, {})
+    mover.link.connect({STAYER: world.url(STAYER, scheme)}, {})
+    return stayer, mover
+
+
+def test_the_first_member_that_restarts_with_tls_answers_on_the_encrypted_connection(world: World) -> None:
+    stayer, mover = one_with_tls(world, "https")
+    world.deliver(stayer, mover)
+    world.deliver(mover, stayer)
+
+
+def test_a_member_that_listens_with_tls_reads_nothing_in_plain_text(world: World) -> None:
+    stayer, mover = one_with_tls(world, "http")
+    world.deliver(mover, stayer)
+    world.run(50, lambda: stayer.link.send_request(MOVER, 1, b"forged"))
+    assert not [item for item in mover.inputs if isinstance(item, PeerRequest)]
 
 
 def test_an_earlier_release_gets_its_messages_only_at_its_url(world: World) -> None:
