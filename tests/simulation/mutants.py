@@ -411,7 +411,7 @@ MUTANTS = [
     _of(wrong_sessions.ProposesTheRestWithoutItsSession, Check.FIRST_RESULT, _split_entries, seeds=5),
     _of(wrong_sessions.ForgetsOneTooMany, Check.LEASES_AS_MODEL, _resent_writes, seeds=5),
     _of(wrong_sessions.EvictsWithoutATrace, Check.FIRST_RESULT, _evicted_sessions, seeds=10),
-    _of(wrong_sessions.KeepsResultsInMemory, Check.LEASES_AS_MODEL, _resent_writes, seeds=10, first=44),
+    _of(wrong_sessions.KeepsResultsInMemory, Check.LEASES_AS_MODEL, _resent_writes, seeds=10, first=37),
     _of(wrong_sessions.LosesResultsInASnapshot, Check.SAME_DATA, _resent_writes, seeds=20),
     _of(wrong_sessions.LeaksASessionToTheNextClient, Check.REPLY_KIND, _shared_entries, seeds=10),
     _of(wrong_sessions.DeniesWhatItProposed, Check.REFUSAL_IS_FINAL, _cut_off_proposers, seeds=20, first=6),
