@@ -56,6 +56,7 @@ def health(settings: Settings, archive: str | None) -> None:
         survey = take_survey(settings)
     except (errors.Unavailable, errors.Ambiguous) as error:
         remedy = f"Check that a member runs at {', '.join(settings.endpoints)}, or name others with --endpoints."
+        remedy += " For a distant member, raise --command-timeout."
         if settings.user:
             remedy += " Without a quorum, read a member's status page, which needs no login."
         raise Failure(Exit.BAD_CONNECTION, f"no endpoint answers: {error.text}\n{remedy}") from None
