@@ -11,7 +11,7 @@ from cluster.datadir.restore import verify_archive
 from kvorum._shared.backup.archive import Archive
 from kvorum._shared.cli import progress
 from tests.kvorum._shared.backup.archived import Archived
-from tests.kvorum._shared.cli.test_progress import Terminal
+from tests.support.terminal_text import Terminal
 from tests.timing import eventually
 
 

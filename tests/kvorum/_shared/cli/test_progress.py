@@ -17,12 +17,8 @@ from kvorum._shared.cli import progress
 from kvorum.ctl import main
 from tests.kvorum.fake import FakeNode
 from tests.support.ctl import ctl
+from tests.support.terminal_text import Terminal
 from tests.timing import eventually
-
-
-class Terminal(io.StringIO):
-    def isatty(self) -> bool:
-        return True
 
 
 def show_all() -> None:
