@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from h2 import events
 from h2.config import H2Configuration
 from h2.connection import H2Connection
+from h2.exceptions import StreamClosedError
 from h2.settings import SettingCodes, Settings
 
 from kvorum import etcd_pb2 as pb
@@ -133,7 +134,8 @@ class Peer:
         if request.method == "Hello":
             self.on_hello(request)
         elif request.method == "Status":  # the channel's probe, if a call is slow
-            request.finish(pb.StatusResponse(leader=1))
+            with suppress(StreamClosedError):  # its cancellation can arrive in the same read
+                request.finish(pb.StatusResponse(leader=1))
         else:
             self.requests.append(request)
             self.script(request)
