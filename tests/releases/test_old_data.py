@@ -147,6 +147,7 @@ def test_long_migration_extends_the_start_timeout_and_can_be_stopped(tmp_path: P
         cluster.start(0, wait=False, KVORUM_FAILPOINT=failpoint, NOTIFY_SOCKET=address)
         eventually(lambda: "migrating" in cluster.log(0))
         assert systemd.recv(100).startswith(b"EXTEND_TIMEOUT_USEC=")
+        systemd.close()  # ten unread notifications would block the node
         assert cluster.stop(0) == 0
 
 
