@@ -313,10 +313,11 @@ def test_a_failed_upgrade_and_a_full_disk(tmp_path):
         operator.shell("kvorumctl del /app/counter")
         check(operator, data, held)
 
+        operator.deploy()
         machines[2].run("systemctl stop kvorum; mount -t tmpfs -o size=4k tmpfs /tmp; cat /dev/zero > /tmp/a || true")
         machines[2].run("cd /var/lib/kvorum; mv data old; mkdir data; mount -t tmpfs -o size=400m tmpfs data")
         machines[2].run("cd /var/lib/kvorum; cp -a old/. data; cat /dev/zero > data/.filler || true")
-        assert "host3: the disk of /var/lib/kvorum/data is full" in operator.deploy(fails=True, PACKAGE=str(former))
+        assert "host3: the disk of /var/lib/kvorum/data is full" in operator.deploy(fails=True)
         machines[2].run("rm /var/lib/kvorum/data/.filler")
-        operator.deploy(PACKAGE=str(former))
+        operator.deploy()
         check(operator, data, held)
