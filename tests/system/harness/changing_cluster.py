@@ -79,7 +79,10 @@ class ChangingCluster(Cluster):
     def id(self, node: int) -> int:
         """As soon as the member that is asked has applied that this node was added."""
         url = self.url(node)
-        return eventually(lambda: sum(one.ID for one in self.listed(self.members[0]) if url in one.peerURLs))
+        return eventually(
+            lambda: sum(one.ID for one in self.listed(self.members[0]) if url in one.peerURLs),
+            tolerated=(OSError, errors.Unavailable, errors.Ambiguous),  # a test may be killing its processes
+        )
 
     def hashes(self) -> set[int]:
         """The members' hashes of the same revision."""
