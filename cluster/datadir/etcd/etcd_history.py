@@ -53,7 +53,7 @@ def shares_log(snapshot: Database, own: Database) -> bool:
 
 
 def _is_of_kvorum(database: Database) -> bool:
-    """Whether kvorum has written the snapshot. etcd records its cluster's version before that of its storage."""
+    """Whether kvorum has written the snapshot. With a storage version, etcd also has a cluster version."""
     return b"storageVersion" in dict(database.entries(b"meta")) and not any(database.entries(b"cluster"))
 
 

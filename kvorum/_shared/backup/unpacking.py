@@ -139,7 +139,7 @@ def _snapshot_entry(path: Path, archive: zipfile.ZipFile) -> zipfile.ZipInfo:
             raise CannotUnpack(f"{path} is encrypted with a password. {_REMEDY}")
         # zipfile knows further methods, but does not limit the memory that they use.
         if entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
-            raise NotImplementedError("a compression method other than deflate")
+            raise CannotUnpack(f"{path} uses a compression method other than deflate. {_REMEDY}")
         with archive.open(entry) as content:
             if bbolt.stated_size(content.read(bbolt.HEAD_BYTES)):
                 snapshots.append(entry)
