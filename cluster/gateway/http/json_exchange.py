@@ -323,17 +323,19 @@ class Stream(_Exchange):
         try:
             for text in self._splitter.feed(chunk):
                 if not _is_small(text):
-                    raise BadJson("json: too many values")
+                    raise errors.Refused("json: too many values", Code.INVALID_ARGUMENT)
                 payload = message_of(text, kind).SerializeToString()
                 if len(payload) > context.message_max:
-                    raise BadJson(_too_large(len(payload), context.message_max))
+                    raise errors.Refused(_too_large(len(payload), context.message_max), Code.RESOURCE_EXHAUSTED)
                 self._begin()
                 if self._id:
                     self._dispatcher.on_message(self._id, payload)
             if len(self._splitter) > context.body_max:
-                raise BadJson(_too_large(len(self._splitter), context.body_max))
+                raise errors.Refused(_too_large(len(self._splitter), context.body_max), Code.RESOURCE_EXHAUSTED)
         except BadJson as error:
             self._on_bad_input(str(error))
+        except errors.Refused as error:
+            self._on_limit(error)
 
     def end(self) -> None:
         if len(self._splitter) and not self._ignore_input:
@@ -347,8 +349,17 @@ class Stream(_Exchange):
             self._id = self._dispatcher.open_json_call(self._on_response, self.connection)
             self._dispatcher.on_stream(self._id, self._method, self._metadata.flags, self._metadata.token)
 
+    def _on_limit(self, error: errors.Refused) -> None:
+        """End the stream with `error`. Its client would otherwise wait for the answer to a valid message."""
+        if not self._ended:
+            self._cancel()
+            self._on_response(edge.END, error.code, error.text.encode())
+
     def _on_bad_input(self, text: str) -> None:
-        """Ignore all further input. A stream that has begun is half-closed, and one that has not fails with `text`."""
+        """Ignore all further input, as etcd does after invalid JSON.
+
+        A stream that has begun is half-closed, and one that has not fails with `text`.
+        """
         self._splitter = JsonSplitter()
         self._ignore_input = True
         if self._id:

@@ -216,6 +216,21 @@ def test_invalid_messages_in_a_stream(world: World, client: Client) -> None:
     assert client.got() == CHUNKED + chunk(b'{"result":{}}\n')
 
 
+@pytest.mark.parametrize("path", ["/v3/watch", "/v3/lease/keepalive"])
+def test_a_first_message_with_too_many_values_is_a_bad_request(client: Client, path: str) -> None:
+    client.post(path, json.dumps({"unknown": [0] * 2000}).encode())
+    status, body = said(client.got())
+    assert (status, json.loads(body)["error"]["message"]) == (400, "json: too many values")
+
+
+def test_a_later_message_beyond_a_limit_ends_the_stream_with_its_error(world: World, client: Client) -> None:
+    too_many = json.dumps({"create_request": {"key": "Zm9v", "filters": [0] * 2000}}).encode()
+    client.post("/v3/watch", b'{"create_request":{"key":"Zm9v"}}' + too_many)
+    status, body = said(client.got())
+    assert (status, json.loads(body)["error"]["message"]) == (400, "json: too many values")
+    assert world.link.watch[-1].kind == Kind.STREAM_CLOSE
+
+
 def test_a_slow_reader_of_a_watch_pauses_it(world: World, client: Client) -> None:
     client.post("/v3/watch", b'{"create_request":{"key":"Zm9v"}}')
     world.event(edge.BLOCKED, CONNECTION)
