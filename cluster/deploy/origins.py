@@ -77,7 +77,8 @@ def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
         for authority in known:
             if not parsed(authority.chain):
                 raise Refusal(f"{authority.name}.pem is damaged: restore it from your copy")
-        if known and domain.bundles and not any(anchor(ca.chain, "".join(domain.bundles)) for ca in known):
+        # The members may rightly have dropped a retired CA. Without an active one, `establish` copies theirs.
+        if domain.active and domain.bundles and not any(anchor(ca.chain, "".join(domain.bundles)) for ca in known):
             raise Refusal(f"the members do not trust {domain.active[-1].name}.pem. {advice}")
         if domain.active and domain.active[-1].key and is_due(site, domain.active[-1].chain):
             site.note(f"{domain.active[-1].name}.pem is in the last third of its life: replace it with ROTATE=ca")

@@ -241,3 +241,12 @@ def test_the_inventorys_settings_come_and_go():
     text = settings.render(own, {"log-outputs": ['/a "b"\\'], "max-txn-ops": 5})
     assert settings.parse(text) == {"name": "a", "log-outputs": ['/a "b"\\'], "max-txn-ops": 5}
     assert settings.own_part(text) == own
+
+
+def test_a_lost_ca_is_copied_from_the_members_although_a_retired_one_remains(world):
+    world.run(rotate=("ca",))
+    world.run(retire=True)
+    lost = world.secrets["clients-ca.2.pem"]
+    world.secrets = {name: text for name, text in world.secrets.items() if not name.startswith("clients-ca.2.")}
+    world.run()
+    assert parsed(world.secrets["clients-ca.2.pem"]) == parsed(lost)
