@@ -694,7 +694,10 @@ def _table(base: type[KvorumError]) -> dict[tuple[int, str], type[KvorumError]]:
     return classes
 
 
-_BY_WIRE = _table(KvorumError)
+READ_RETURNS_TOO_MUCH = "kvorum: a read-only transaction may return at most 256 MiB before its last range"
+"""The text of ReturnsTooMuch for a read-only transaction, which has a limit of its own."""
+
+_BY_WIRE = _table(KvorumError) | {(ReturnsTooMuch.code, READ_RETURNS_TOO_MUCH): ReturnsTooMuch}
 _WITHOUT_OUR_METHODS = (Code.UNIMPLEMENTED, "unknown service kvorum.Node")
 _TOO_LARGE_FOR_GRPC = "grpc: received message larger than max"
 _NEEDS_KVORUM = "this call needs kvorum, but the server is etcd or a gRPC proxy"
@@ -717,7 +720,7 @@ def from_wire(code: int, text: str) -> KvorumError:
     """The exception for an error on the wire. An unknown code becomes Ambiguous, which is always safe."""
     cls = _BY_WIRE.get((code, text))
     if cls is not None:
-        return cls()
+        return cls(text)
     if (code, text) == _WITHOUT_OUR_METHODS:
         text = _NEEDS_KVORUM
     try:

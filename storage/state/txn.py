@@ -209,7 +209,7 @@ def _read(
 
 def _limited(steps: Steps[Pieces], meter: Meter) -> Steps[Pieces]:
     if meter.kept > READ_BYTES_MAX:
-        raise errors.ReturnsTooMuch
+        raise errors.ReturnsTooMuch(errors.READ_RETURNS_TOO_MUCH)
     return (yield from steps)
 
 

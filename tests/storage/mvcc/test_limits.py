@@ -18,6 +18,7 @@ from storage.mvcc import limits, range_tombstones
 from storage.proposal_format import RESULT_COSTS, pack_proposal, time_record
 from storage.sizes.memory import SIZES
 from storage.state import methods
+from storage.state.txn import READ_BYTES_MAX
 from tests.native.batches import request as random_record
 from tests.storage.fast_paths import Counted, NoFastPath
 from tests.storage.mvcc.entry_costs import apply, write
@@ -121,10 +122,14 @@ def test_read_only_transaction_has_a_higher_limit_before_its_last_range(filled, 
     responses = filled.read(pb.TxnRequest(success=[range_op(**ALL)] * 4)).responses
     assert [len(one.response_range.kvs) for one in responses] == [len(KEYS)] * 4
     assert responses[0].ByteSize() > limits.RETURNED_BYTES_MAX
+    limit = f"{READ_BYTES_MAX >> 20} MiB"
     monkeypatch.setattr("storage.state.txn.READ_BYTES_MAX", 3 * responses[0].ByteSize() // 2)
     assert len(filled.read(pb.TxnRequest(success=[range_op(**ALL)] * 2)).responses) == 2
-    with pytest.raises(errors.ReturnsTooMuch):
+    with pytest.raises(errors.ReturnsTooMuch, match=limit) as refusal:
         filled.read(pb.TxnRequest(success=[range_op(**ALL)] * 3))
+    received = errors.from_wire(refusal.value.code, refusal.value.text)
+    assert type(received) is errors.ReturnsTooMuch
+    assert limit in str(received)
 
 
 def test_deleting_many_bytes_becomes_a_span(filled):
