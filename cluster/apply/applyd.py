@@ -463,15 +463,16 @@ class Applyd:
         self._apply_until = self._clock() + APPLY_SECONDS
         # A quarter of the entries, rounded up, is applied however long that takes.
         self._apply_through = applied_before + (len(entries) + 3) // 4
-        commit = self._apply_batch(entries, len(committed))
+        commit = self._apply_batch(entries)
         changes = commit.changes
         applied_count = commit.state.applied - applied_before
         while applied_count < len(entries):
             if commit.full or self.health.stalled or self._is_late(entries[applied_count]):
                 break
-            commit = self._apply_batch(entries[applied_count:], 0)
+            commit = self._apply_batch(entries[applied_count:])
             changes += commit.changes
             applied_count = commit.state.applied - applied_before
+        self.metrics.batch_entries.observe(applied_count)
         self._backlog = [Committed(raft.session, entries[applied_count:])] if applied_count < len(entries) else []
         size = sum(len(entry.data) for entry in entries[:applied_count])
         self.space.flushes.applied(size)
@@ -491,12 +492,11 @@ class Applyd:
         cost = proposals.load_of(proposals.number_of(entry.data)).cost
         return self._clock() + cost * COST_SECONDS >= self._apply_until
 
-    def _apply_batch(self, entries: list[Entry], messages: int) -> Commit:
+    def _apply_batch(self, entries: list[Entry]) -> Commit:
         """Apply the first of these entries in one store batch, commit it, and respond to this member's callers.
 
         The batch ends when it is full, when the turn's time is up, before an entry that meets damage, or after a
-        corruption check, which must see the store exactly as of its entry. `messages` is the number of raft messages
-        that carried the entries, for a metric.
+        corruption check, which must see the store exactly as of its entry.
         """
         proposals = self.raft.proposals
         began = self._clock()
@@ -516,7 +516,7 @@ class Applyd:
             except StoreDamaged as damage:  # the transaction has a part of this entry, so it is discarded
                 self.health.found(damage)
                 self.health.stalled = True
-                return self._apply_batch(entries[: entry.index - entries[0].index], messages)
+                return self._apply_batch(entries[: entry.index - entries[0].index])
             if is_own and not outcome.skipped:
                 own_batches.append((number, outcome, self._cost_clock() - cost_began, txn.costs))
             if txn.checks or txn.full:
@@ -524,13 +524,13 @@ class Applyd:
         hit("applyBeforeCommit")
         commit = self.keyspace.commit(txn)
         last_own = own_batches[-1][0] if own_batches else 0
-        self._publish(commit, messages, last_own, began)
+        self._publish(commit, last_own, began)
         for number, outcome, seconds, costs in own_batches:
             self._respond_to_writes(number, outcome, seconds, costs)
         self.raft.update_epoch()
         return commit
 
-    def _publish(self, commit: Commit, messages: int, last_own: int, began: float) -> None:
+    def _publish(self, commit: Commit, last_own: int, began: float) -> None:
         """Pass a commit to the components that follow the store, before any response reveals it. `last_own` is the
         number of this process's last batch in it, or 0."""
         state = commit.state
@@ -542,7 +542,7 @@ class Applyd:
         if commit.damage is not None:
             self.health.found(commit.damage)
         self._lessor.on_commit(commit, last_own, seconds)
-        self._reporter.on_commit(commit, messages, seconds)
+        self._reporter.on_commit(commit, seconds)
         self.space.quota.on_commit(commit, recovering=recovering)
         self._corruption.on_commit(commit, recovering=recovering)
         hit("applyAfterCommit")

@@ -67,11 +67,10 @@ class Reporter:
         self._swept_changes = keyspace.swept_changes
         self._compaction_began: float | None = None
 
-    def on_commit(self, commit: Commit, messages: int, seconds: float) -> None:
-        """Count a commit that applied the entries of `messages` raft messages in `seconds`."""
+    def on_commit(self, commit: Commit, seconds: float) -> None:
+        """Count a commit that took `seconds`."""
         metrics = self._metrics
         operations = commit.operations
-        metrics.batch_entries.observe(messages)
         if operations.puts:
             metrics.puts.add(operations.puts)
             metrics.put_bytes.add(operations.put_bytes)

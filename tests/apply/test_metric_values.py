@@ -130,6 +130,19 @@ def test_each_request_lasts_from_its_arrival_to_its_response() -> None:
     assert total == 2.75
 
 
+def test_a_turn_counts_the_entries_that_it_applies_in_one_message():
+    member = Member()
+    histogram = member.apply.metrics.batch_entries
+    histogram.clear()
+    for key in b"a", b"b", b"c":
+        member.send(Method.PUT, pb.PutRequest(key=key))
+    entries = proposals(member)
+    member.commit(*entries)
+    *buckets, total = histogram._cells[histogram._at : histogram._at + len(histogram._bounds) + 2]
+    assert sum(buckets) == 1
+    assert total == len(entries) > 1
+
+
 def test_failures() -> None:
     member, requests = Member(), "etcd_server_request_duration_seconds"
     member.call(Method.RANGE, pb.RangeRequest(key=b"a", revision=99))
