@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import argparse
 import errno
+import io
 import os
 import signal
 import sys
@@ -97,6 +98,8 @@ def _run(arguments: dict[str, Any]) -> int:
         return int(run(arguments))
     if sys.stdout is None:
         raise ConfigError("standard output is closed. To discard it, redirect it to /dev/null")
+    if isinstance(sys.stdout, io.TextIOWrapper):  # as on standard error: the locale may lack a character of a name
+        sys.stdout.reconfigure(errors="backslashreplace")
     with progress.logged():
         code = run(arguments)
     sys.stdout.flush()

@@ -253,6 +253,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
     get = {name: values.get(name, default) for name, default in defaults.items()}.__getitem__  # value or default
     name = _name(get("name"))
     data_dir = os.path.abspath(get("data-dir") or data_names.default_names(name)[0])
+    _check_paths({**values, "data-dir": data_dir})
     wal_dir = os.path.abspath(get("wal-dir")) if get("wal-dir") else os.path.join(data_dir, "wal")
 
     urls = addresses.resolve(get)
@@ -362,6 +363,17 @@ def _name(name: str) -> str:
     if not 0 < len(encoded) <= NAME_BYTES_MAX or encoded.decode() != name or set(name) & set(",=\0"):
         raise ConfigError(f"--name {name[:200]!r}: expected 1 to {NAME_BYTES_MAX} bytes of UTF-8 without comma and =")
     return name
+
+
+def _check_paths(values: Mapping[str, str]) -> None:
+    """Raise ConfigError for a path that cannot be written in the locale's encoding, which file names have."""
+    for name in (setting.name for setting in SETTINGS if setting.metavar in ("FILE", "DIR")):
+        try:
+            os.fsencode(values.get(name, ""))
+        except UnicodeEncodeError:
+            raise ConfigError(
+                f"--{name} {values[name]!r}: the locale lacks one of these characters. Set LC_ALL=C.UTF-8"
+            ) from None
 
 
 def _warn_of_unused(values: Mapping[str, str], get: Get, warn: Warn) -> None:

@@ -2,6 +2,8 @@
 
 import os
 import socket
+import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -76,6 +78,22 @@ def test_the_command_starts_no_node(monkeypatch, capsys):
     assert capsys.readouterr().out == "the configuration of n1 is valid\n"
     assert not os.path.exists("n1.kvorum")
     assert main(["node", "--check", "--election-timeout=1"]) == 64
+
+
+@pytest.mark.parametrize(
+    ("setting", "code", "text"),
+    [
+        ('data-dir = "data"', 0, "the configuration of n\\xe9 is valid"),
+        ("", 64, "n\\xe9.kvorum': the locale lacks one of these characters. Set LC_ALL=C.UTF-8"),
+    ],
+)
+def test_an_accent_under_an_ascii_locale(setting, code, text):
+    Path("kvorum.toml").write_bytes(f'name = "né"\n{setting}\n'.encode())
+    command = [sys.executable, "-m", "cluster.cli.main", "node", "--check", "--config-file", "kvorum.toml"]
+    ascii_locale = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0"}
+    done = subprocess.run(command, env=ascii_locale, capture_output=True, text=True)
+    assert done.returncode == code
+    assert text in done.stdout + done.stderr
 
 
 def test_a_locked_directory_and_a_port_in_use_are_no_errors(capsys):
