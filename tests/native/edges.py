@@ -6,6 +6,7 @@ socket, in step with an edge that the test itself polls, so that nothing depends
 
 from __future__ import annotations
 
+import ctypes
 import gzip
 import socket
 import struct
@@ -232,6 +233,14 @@ def service(limits: Limits = DEFAULT, prepare: Callable[[Edge], Any] = lambda e:
         yield running
     finally:
         running.close()
+
+
+def library_limits_headers() -> bool:
+    """Whether the loaded nghttp2 resets a stream with too many headers before the edge can refuse it: 1.72 does."""
+    info = ctypes.CDLL("libnghttp2.so.14").nghttp2_version
+    info.restype = ctypes.POINTER(ctypes.c_int * 2)
+    _age, version = info(0).contents
+    return bool(version >= 0x014800)
 
 
 class Peer:

@@ -20,7 +20,20 @@ from kvorum.wire import Kind
 from native import edge
 from native.edge import Edge, Limits, Method, record
 
-from .edges import CHAT, ECHO, METHODS, SILENT, WAIT, Peer, Service, framed, listen, service, stepped
+from .edges import (
+    CHAT,
+    ECHO,
+    METHODS,
+    SILENT,
+    WAIT,
+    Peer,
+    Service,
+    framed,
+    library_limits_headers,
+    listen,
+    service,
+    stepped,
+)
 
 
 @pytest.fixture
@@ -356,10 +369,14 @@ def test_messages_that_are_compressed_in_another_way_are_refused(channel: grpc.C
 
 
 def test_too_much_metadata_is_refused(channel: grpc.Channel) -> None:
-    """Answered, not reset. (One value over 64 KiB is too much for nghttp2, which ends the connection.)"""
+    """The connection stays. (One value over 64 KiB is too much for nghttp2, which ends the connection.)"""
     metadata = [("one", "x" * 40_000), ("two", "x" * 40_000)]
     code, details = failure(channel.unary_unary("/test.Echo/Echo"), b"x", metadata=metadata)
-    assert (code, details) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "received metadata is over 65536 bytes")
+    if library_limits_headers():
+        assert code == grpc.StatusCode.INTERNAL
+        assert "RST_STREAM" in details
+    else:
+        assert (code, details) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "received metadata is over 65536 bytes")
     assert channel.unary_unary("/test.Echo/Echo")(b"x", timeout=WAIT) == b"x"
 
 

@@ -6,8 +6,11 @@ Each test speaks HTTP/2 frame by frame, to an edge that the test polls itself.
 
 from __future__ import annotations
 
+import random
 import struct
+import time
 
+import h2.errors
 import h2.events
 import h2.exceptions
 import hpack
@@ -25,6 +28,7 @@ from .edges import (
     closed_for,
     frame,
     framed,
+    library_limits_headers,
     others_are_served,
     stepped,
 )
@@ -132,6 +136,15 @@ def test_an_answer_before_the_end_of_the_question_stops_the_client(peer: Peer) -
     peer.echo()
 
 
+def test_the_rest_of_a_refused_request_is_no_flood(peer: Peer) -> None:
+    """nghttp2 1.67 and 1.68 would end the connection after 1,000 such frames."""
+    stream = peer.open()
+    peer.h2.send_data(stream, b"\0\xff\xff\xff\xff")
+    peer.until(lambda: peer.of(h2.events.StreamReset, stream))
+    peer.send(frame(0, 0, stream, b"rest") * 20_000)
+    peer.echo()
+
+
 # ---- floods
 
 
@@ -153,19 +166,26 @@ def test_rapid_reset_is_ended() -> None:
         peer.close()
 
 
-def test_calls_that_a_client_makes_us_reset_count_as_well() -> None:
-    """CVE-2025-8671: a window over 2**31 - 1 is an error of the stream, and we are to reset it."""
+@pytest.mark.parametrize("error", ["window over 2**31 - 1", "trailers without an end"])
+def test_calls_that_a_client_makes_us_reset_count_as_well(error: str) -> None:
+    """CVE-2025-8671: each error of a stream makes the edge reset it."""
+    overflows = error.startswith("window")
     with stepped(Limits(reset_burst=50, reset_rate=1, noise_burst=100_000)) as (to, answering):
         peer = Peer(to, answering)
         for _ in range(100):
             if peer.ended:
                 break
-            stream = peer.call(b"", "/test.Echo/Silent")
+            stream = peer.open("/test.Echo/Silent")
             peer.flush()
-            peer.send(frame(8, 0, stream, b"\x7f\xff\xff\xff"))
+            peer.send(frame(8, 0, stream, b"\x7f\xff\xff\xff") if overflows else frame(1, 4, stream))
             peer.turn()
-        assert peer.goaway() == (CALM, b"too many calls reset")
-        assert 50 <= to.method_stats(SILENT)[0] <= 60
+        code, text = peer.goaway()
+        calls = to.method_stats(SILENT)[0]
+        if overflows and code == h2.errors.ErrorCodes.FLOW_CONTROL_ERROR:  # newer versions of nghttp2
+            assert calls <= 1
+        else:
+            assert (code, text) == (CALM, b"too many calls reset")
+            assert 50 <= calls <= 60
         peer.close()
 
 
@@ -187,13 +207,21 @@ def test_a_client_may_cancel_all_that_it_has(stepping: tuple[Edge, Answering]) -
         (frame(4, 0, 0), b"too many frames that carry nothing"),  # SETTINGS
         (frame(6, 0, 0, bytes(8)), b"too_many_pings"),
         (frame(2, 0, 99, struct.pack(">IB", 0, 1)), b"too many frames that carry nothing"),  # PRIORITY
-        (frame(0, 0, 1), b"too many frames that carry nothing"),  # empty DATA of an open stream
+        (frame(0, 0, 3), b"too many frames that carry nothing"),
+        (frame(0, 0, 1), b"too many frames that carry nothing"),
+        (frame(1, 5, 1), b"too many frames that carry nothing"),
+        (frame(0xEE, 0, 0, b"x"), b"too many frames that carry nothing"),
+        (frame(1, 1, 1) + frame(9, 0, 1) * 17 + frame(9, 4, 1), b"too many CONTINUATION frames"),
     ],
-    ids=["settings", "ping", "priority", "empty data"],
+    ids=[
+        *("settings", "ping", "priority", "empty data", "empty data of a closed stream", "headers of a closed stream"),
+        *("unknown type", "long headers of a closed stream"),
+    ],
 )
 def test_frames_that_carry_nothing_are_counted(flood: bytes, text: bytes) -> None:
     with stepped(Limits(noise_burst=1000, noise_rate=1)) as (to, answering):
         peer = Peer(to, answering)
+        peer.echo()  # stream 1 is closed, and stream 3 stays open
         peer.open("/test.Echo/Chat")
         peer.flush()
         for _ in range(100):
@@ -201,6 +229,28 @@ def test_frames_that_carry_nothing_are_counted(flood: bytes, text: bytes) -> Non
         assert peer.goaway() == (CALM, text)
         assert to.stats()["floods"] == 1
         others_are_served((to, answering))
+        peer.close()
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_frames_are_counted_exactly_however_the_reads_cut_them(seed: int) -> None:
+    """Payloads that look like frames are not counted."""
+    dice = random.Random(seed)
+    began = time.monotonic()
+    with stepped(Limits(noise_burst=60, noise_rate=1)) as (to, answering):
+        peer = Peer(to, answering)
+        sent = 0
+        while not to.stats()["floods"]:
+            data = frame(0xEE, 0, 0, frame(4, 0, 0) * dice.randrange(4))
+            data += frame(8, 0, 0, struct.pack(">I", 1)) * dice.randrange(3)
+            sent += 1
+            while data:
+                size = dice.randint(1, 30)
+                peer.send(data[:size])
+                peer.turn()
+                data = data[size:]
+            assert sent <= 51 + time.monotonic() - began, "the budget grows by one a second"
+        assert sent >= 51, "the greeting's SETTINGS cost 10"
         peer.close()
 
 
@@ -307,7 +357,11 @@ def test_headers_that_unpack_to_a_flood_are_refused(stepping: tuple[Edge, Answer
     bomb = encoder.encode([*head, ("bomb", "x" * 3900)]) + encoder.encode([("bomb", "x" * 3900)]) * 10_000
     before = stepping[0].stats()["memory"]
     peer.send(frame(1, 4, stream, bomb))
-    assert peer.result(stream)[:2] == (8, "received metadata is over 65536 bytes")
+    if library_limits_headers():
+        peer.until(lambda: peer.of(h2.events.StreamReset, stream))
+        assert not peer.ended
+    else:
+        assert peer.result(stream)[:2] == (8, "received metadata is over 65536 bytes")
     assert stepping[0].stats()["memory"] - before < 100_000
     others_are_served(stepping)
     peer.close()

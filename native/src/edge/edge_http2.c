@@ -4,13 +4,15 @@
  * nghttp2 parses frames and headers, keeps windows and states, and ends a session that breaks HTTP/2's rules. HTTP's
  * rules for headers are checked here. A peer that keeps all rules and still does harm is stopped with GOAWAY
  * ENHANCE_YOUR_CALM:
- *   frames without content (PING, SETTINGS, PRIORITY, empty DATA)               a budget, `noise`, which answers refill
+ *   frames without content (PING, SETTINGS, PRIORITY, empty DATA, unknown)      a budget, `noise`, which answers refill
  *   calls begun and reset at once (CVE-2023-44487)                              a budget, `resets`
  *   header blocks without end (CONTINUATION, CVE-2024-28182)                    a count, continuations_max
  *   very large headers in a few bytes (HPACK)                                   header_list_max, in edge_headers.c
  *   needless keep-alive pings (etcd: sooner than every 5 s)                     strikes, "too_many_pings"
- * nghttp2 skips frames of unknown types, at no more cost than reading them. It has limits of its own for some of these,
- * but they differ between versions, so the edge relies on none. */
+ * DATA with content is never counted, not even on a closed stream: a client may have a whole window of it in flight when
+ * its call is refused. nghttp2 has limits of its own, which differ between versions and stop honest clients, so
+ * lift_library_limits() puts them out of reach. One has no option: from 1.72 on, nghttp2 resets a stream whose headers
+ * exceed header_list_max, before the edge can refuse the call with a status. */
 #include "edge_inside.h"
 
 #include <string.h>
@@ -40,10 +42,16 @@ static int flood(struct edge_connection *k, const char *what) {
     return NGHTTP2_ERR_CALLBACK_FAILURE;
 }
 
-static int spend(struct edge_connection *k, uint32_t cost) {
+/* Charge the budget `noise`. Returns NULL, or the text for the GOAWAY if the budget is used up. */
+static const char *charge_noise(struct edge_connection *k, uint32_t cost) {
     const struct edge_config *config = &k->edge->config;
-    if (edge_spend(k->edge, &k->noise, config->noise_burst, config->noise_rate, cost)) return 0;
-    return flood(k, "too many frames that carry nothing");
+    if (edge_spend(k->edge, &k->noise, config->noise_burst, config->noise_rate, cost)) return NULL;
+    return "too many frames that carry nothing";
+}
+
+static int spend(struct edge_connection *k, uint32_t cost) {
+    const char *excess = charge_noise(k, cost);
+    return excess ? flood(k, excess) : 0;
 }
 
 /* A stream is reset; `c` is NULL if it has no call. Clients cancel any number of established streams, or of calls that
@@ -55,32 +63,69 @@ static int spend_reset(struct edge_connection *k, const struct edge_call *c) {
     return flood(k, "too many calls reset");
 }
 
-/* ---- callbacks of the session */
+/* ---- counting frames
+ *
+ * nghttp2 has no callback for a frame that it ignores, such as one of an unknown type or for a closed stream. So the edge
+ * reads the frames' headers itself, before nghttp2 gets them.
+ *
+ *   0        3      4       5        9
+ *   | length | type | flags | stream | payload ...            big-endian */
 
-static int on_begin_frame(nghttp2_session *session, const nghttp2_frame_hd *frame, void *user) {
-    (void)session;
-    struct edge_connection *k = user;
-    bool ack = frame->flags & NGHTTP2_FLAG_ACK;
-    switch (frame->type) {
+/* Count the frame with the header `head`. Returns NULL, or the text for the GOAWAY if it exceeds a limit. */
+static const char *count_frame(struct edge_connection *k, const uint8_t *head, uint32_t length) {
+    struct edge_frames *f = &k->frames;
+    uint8_t type = head[3], flags = head[4];
+    switch (type) {
     case NGHTTP2_CONTINUATION:
-        if (++k->continuations > k->edge->config.continuations_max) return flood(k, "too many CONTINUATION frames");
-        return 0;
-    case NGHTTP2_HEADERS:
-        k->continuations = 0;
-        return 0;
+        return ++f->continuations > k->edge->config.continuations_max ? "too many CONTINUATION frames" : NULL;
+    case NGHTTP2_HEADERS: {
+        int32_t stream = (head[5] & 0x7f) << 24 | head[6] << 16 | head[7] << 8 | head[8];
+        f->continuations = 0;
+        if (stream <= f->last_stream) return charge_noise(k, 1); /* it begins no call */
+        f->last_stream = stream;
+        return NULL;
+    }
     case NGHTTP2_DATA:
-        return frame->length || frame->flags & NGHTTP2_FLAG_END_STREAM ? 0 : spend(k, 1);
+        return length || flags & NGHTTP2_FLAG_END_STREAM ? NULL : charge_noise(k, 1);
     case NGHTTP2_SETTINGS:
-        return ack ? 0 : spend(k, SETTINGS_COST);
+        return flags & NGHTTP2_FLAG_ACK ? NULL : charge_noise(k, SETTINGS_COST);
     case NGHTTP2_PING:
-        return ack ? 0 : spend(k, 1);
+        return flags & NGHTTP2_FLAG_ACK ? NULL : charge_noise(k, 1);
     case NGHTTP2_RST_STREAM:
     case NGHTTP2_WINDOW_UPDATE:
-        return 0;
+        return NULL;
     default:
-        return spend(k, 1);
+        return charge_noise(k, 1);
     }
 }
+
+/* Count the frames in the connection's next `*size` bytes. Returns NULL, or what count_frame() has returned for the first
+ * frame over a limit. `*size` then ends before the last byte of that frame's header. */
+static const char *count_frames(struct edge_connection *k, const uint8_t *bytes, size_t *size) {
+    struct edge_frames *f = &k->frames;
+    for (size_t at = 0; at < *size;) {
+        size_t wanted = f->skip ? f->skip : sizeof f->head - f->head_used;
+        size_t n = wanted < *size - at ? wanted : *size - at;
+        if (f->skip) {
+            f->skip -= (uint32_t)n;
+        } else {
+            memcpy(f->head + f->head_used, bytes + at, n);
+            f->head_used += (uint8_t)n;
+        }
+        at += n;
+        if (f->head_used < sizeof f->head) continue;
+        f->head_used = 0;
+        f->skip = (uint32_t)(f->head[0] << 16 | f->head[1] << 8 | f->head[2]);
+        const char *excess = count_frame(k, f->head, f->skip);
+        if (excess) {
+            *size = at - 1;
+            return excess;
+        }
+    }
+    return NULL;
+}
+
+/* ---- callbacks of the session */
 
 static int on_invalid_frame(nghttp2_session *session, const nghttp2_frame *frame, int error, void *user) {
     (void)session, (void)frame, (void)error;
@@ -302,11 +347,30 @@ static int send_data(nghttp2_session *session, nghttp2_frame *frame, const uint8
 
 /* ---- begin and end of a session */
 
+/* Each of these options came with its limit, and distributions port both to older versions. So the library that is loaded
+ * decides, not the header or the version number: a weak symbol is NULL if the library lacks it. */
+[[gnu::weak]] void nghttp2_option_set_stream_reset_rate_limit(nghttp2_option *option, uint64_t burst, uint64_t rate);
+[[gnu::weak]] void nghttp2_option_set_max_continuations(nghttp2_option *option, size_t count);
+[[gnu::weak]] void nghttp2_option_set_glitch_rate_limit(nghttp2_option *option, uint64_t burst, uint64_t rate);
+[[gnu::weak]] void nghttp2_option_set_max_outbound_queue_size(nghttp2_option *option, size_t count);
+
+static void lift_library_limits(struct edge *e) {
+    /* 1.57 counts every RST_STREAM, also those that spend_reset() allows. */
+    if (nghttp2_option_set_stream_reset_rate_limit)
+        nghttp2_option_set_stream_reset_rate_limit(e->option, UINT32_MAX, UINT32_MAX);
+    /* 1.61 allows 8 CONTINUATION frames. */
+    if (nghttp2_option_set_max_continuations)
+        nghttp2_option_set_max_continuations(e->option, e->config.continuations_max + 1);
+    /* 1.67 counts "glitches": a PRIORITY frame with each call, and up to 1.68 the rest of a refused request. */
+    if (nghttp2_option_set_glitch_rate_limit) nghttp2_option_set_glitch_rate_limit(e->option, UINT32_MAX, UINT32_MAX);
+    /* 1.71 ends a connection with 5,000 queued frames. edge_http2_choked() stops reading from it instead. */
+    if (nghttp2_option_set_max_outbound_queue_size) nghttp2_option_set_max_outbound_queue_size(e->option, SIZE_MAX);
+}
+
 int edge_http2_setup(struct edge *e) {
     nghttp2_session_callbacks *to;
     if (nghttp2_session_callbacks_new(&e->callbacks) || nghttp2_option_new(&e->option)) return -1;
     to = e->callbacks;
-    nghttp2_session_callbacks_set_on_begin_frame_callback(to, on_begin_frame);
     nghttp2_session_callbacks_set_on_invalid_frame_recv_callback(to, on_invalid_frame);
     nghttp2_session_callbacks_set_on_begin_headers_callback(to, on_begin_headers);
     nghttp2_session_callbacks_set_on_header_callback(to, on_header);
@@ -319,10 +383,7 @@ int edge_http2_setup(struct edge *e) {
     nghttp2_option_set_no_auto_window_update(e->option, 1);
     nghttp2_option_set_no_auto_ping_ack(e->option, 1);
     nghttp2_option_set_no_closed_streams(e->option, 1);
-    /* nghttp2 would count every RST_STREAM, also those that spend_reset() allows. */
-    nghttp2_option_set_stream_reset_rate_limit(e->option, UINT32_MAX, UINT32_MAX);
-    /* The edge's own limit must be reached first, because its GOAWAY says what is wrong. */
-    nghttp2_option_set_max_continuations(e->option, e->config.continuations_max + 1);
+    lift_library_limits(e);
     return 0;
 }
 
@@ -339,6 +400,7 @@ void edge_http2_begin(struct edge_connection *k) {
     edge_flow_begin(k);
     k->held = e->mode != EDGE_SERVE;
     k->bdp_timer.of = EDGE_TIMER_BDP;
+    k->frames = (struct edge_frames){.skip = NGHTTP2_CLIENT_MAGIC_LEN};
     k->resets = (struct edge_budget){config->reset_burst, e->now};
     k->noise = (struct edge_budget){config->noise_burst, e->now};
     if (nghttp2_session_server_new3(&k->session, e->callbacks, k, e->option, &e->memory) ||
@@ -351,6 +413,7 @@ void edge_http2_begin(struct edge_connection *k) {
 }
 
 void edge_http2_input(struct edge_connection *k, const uint8_t *bytes, size_t size) {
+    const char *excess = count_frames(k, bytes, &size);
     ssize_t n = nghttp2_session_mem_recv(k->session, bytes, size);
     if (n < 0) {
         /* The session has ended. flood() has sent the GOAWAY, or it is sent now. */
@@ -358,6 +421,7 @@ void edge_http2_input(struct edge_connection *k, const uint8_t *bytes, size_t si
                           n == NGHTTP2_ERR_FLOODED ? EDGE_TOO_MUCH : EDGE_BAD_PROTOCOL);
         return;
     }
+    if (excess && !k->closing) flood(k, excess);
     if (nghttp2_session_want_write(k->session) || !nghttp2_session_want_read(k->session)) edge_ready(k);
     if (k->unread_told) edge_ready(k); /* the connection's window counts for EDGE_UNREAD */
 }

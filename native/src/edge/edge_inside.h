@@ -245,6 +245,14 @@ struct edge_budget {
     uint64_t at;
 };
 
+/* How far edge_http2.c has counted a connection's frames. */
+struct edge_frames {
+    uint8_t head[9], head_used; /* the part of the next frame's header that has arrived */
+    uint32_t skip;              /* bytes until that header */
+    uint32_t continuations;     /* of the current header block */
+    int32_t last_stream;        /* the highest that the client has begun */
+};
+
 struct edge_connection {
     struct edge_source source;
     uint8_t mode, sniffed, strikes;
@@ -277,7 +285,8 @@ struct edge_connection {
     nghttp2_session *session;
     struct edge_call *calls;
     struct edge_call *blocked_calls;
-    uint32_t call_count, continuations;
+    uint32_t call_count;
+    struct edge_frames frames;
     struct edge_timer timer;
     uint64_t heard, asked, ping_at; /* ms: last read; our PING, nothing read since, or 0; the peer's last PING */
     struct edge_timer bdp_timer;    /* set while a PING of grpc-go waits for its answer (edge_http2.c) */
