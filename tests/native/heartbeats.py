@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
-from tests.support.zmtp import COMMAND, frame
+from tests.support.zmtp import COMMAND, GREETING, frame
 
 PONG = frame(b"\4PONG", COMMAND)
+EMPTY = frame(b"")
 HANDSHAKE_BYTES = 64 + 43
+
+
+def greeting(major: int, minor: int) -> bytes:
+    """A greeting that announces this version of ZMTP."""
+    return GREETING[:10] + bytes([major, minor]) + GREETING[12:]
 
 
 def ping(tenths: int) -> bytes:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import select
 import socket
 import time
 
 import pytest
 
-from native.poller import Router
+from native.poller import Dealer, Router
 from tests.conftest import PortBlock
-from tests.native.heartbeats import HANDSHAKE_BYTES, PONG, ping
-from tests.support.talks import Lone, Place, heard, is_closed, is_cut_off, until
+from tests.native.curve_ends import caller, listener
+from tests.native.heartbeats import EMPTY, HANDSHAKE_BYTES, PONG, greeting, ping
+from tests.support.talks import Context, Lone, Place, heard, is_closed, is_cut_off, until
 from tests.support.zmtp import GREETING, frame, ready
+
+MINOR_AT = 11
+"""The position of the minor version in a greeting."""
 
 
 @pytest.fixture
@@ -59,13 +64,84 @@ def test_each_byte_of_an_unfinished_message_is_a_sign_of_life_and_is_answered(po
         assert not select.select([without_heartbeats], [], [], 0)[0]
 
 
-def test_a_client_with_chunks_gets_signs_of_life_before_its_first_ping(port: Place) -> None:
-    end = port.listener()
-    with pinging(port, end) as slow:
-        slow.sendall(frame(b"hello") + frame(b"", length=1 << 20))
-        end.enable_chunks(end.take(1)[0][0])
-        until(lambda: slow.send(b"x") and select.select([slow], [], [], 0)[0], end)
-        assert slow.recv(len(PONG)) == PONG
+@pytest.mark.parametrize("moves", [False, True], ids=["at its first router", "at another router"])
+def test_a_client_with_chunks_gets_the_signs_of_life_that_it_knows(port: Place, moves: bool) -> None:
+    """JeroMQ announces 3.0 and sends PINGs. Go's zmq4 announces 3.0, and takes a PONG for a message."""
+    cases = [
+        (greeting(3, 0), b"", EMPTY),
+        (greeting(3, 0), ping(0), PONG),
+        (greeting(3, 1), b"", PONG),
+        (greeting(4, 0), b"", PONG),
+    ]
+    first = port.listener()
+    end = Lone(Router([])) if moves else first
+    with contextlib.ExitStack() as stack:
+        clients = []
+        for announcement, pings, _ in cases:
+            client = stack.enter_context(port.connect(announcement + ready() + pings + frame(b"hello")))
+            [[name, _]] = first.take(1)
+            assert heard(client, first, HANDSHAKE_BYTES + (len(PONG) if pings else 0)).startswith(greeting(3, 1))
+            first.enable_chunks(name)
+            if moves:
+                detached = first.detach(name)
+                assert detached is not None
+                end.attach(*detached)
+            clients.append(client)
+        for client in clients:
+            client.sendall(frame(b"", length=1 << 20))
+
+        def all_have_heard() -> bool:
+            for client in clients:
+                client.sendall(b"x")
+            readable, _, _ = select.select(clients, [], [], 0)
+            return len(readable) == len(clients)
+
+        until(all_have_heard, end)
+        for client, (_, _, expected) in zip(clients, cases, strict=True):
+            assert client.recv(len(expected)) == expected
+
+
+def test_a_curve_client_of_zmtp_3_0_gets_an_encrypted_empty_frame(context: Context, port: Place) -> None:
+    """A relay changes the version in libzmq's greeting. libzmq would hide a PONG."""
+    end = listener(port)
+    with socket.create_server(("127.0.0.1", 0)) as relay:
+        client = caller(context, f"tcp://127.0.0.1:{relay.getsockname()[1]}")
+        near, _ = relay.accept()
+    with near, port.connect(b"") as far:
+        forwarded = 0
+
+        def forward() -> None:
+            nonlocal forwarded
+            for source in select.select([near, far], [], [], 0)[0]:
+                data = bytearray(source.recv(1 << 16))
+                if source is far:
+                    near.sendall(data)
+                    continue
+                if 0 <= MINOR_AT - forwarded < len(data):
+                    data[MINOR_AT - forwarded] = 0
+                forwarded += len(data)
+                far.sendall(data)
+
+        def has_sign_of_life() -> bool:
+            client.send(b"request")
+            forward()
+            for name, _ in end.taken():
+                end.enable_chunks(name)
+            return bool(client.poll(10))
+
+        until(has_sign_of_life, end)
+        assert client.recv_multipart() == [b""]
+
+
+def test_a_dealer_pings_a_member_that_announces_zmtp_3_0(port: Place) -> None:
+    """Members up to 0.8.0 do so. Without PINGs, an idle connection to them would count as stuck."""
+    with port.listen() as listening:
+        dealer = Lone(Dealer(*port, silence_ms_max=60_000))
+        until(lambda: select.select([listening], [], [], 0)[0], dealer)
+        member, _ = listening.accept()
+    with member:
+        member.sendall(greeting(3, 0) + ready(b"ROUTER"))
+        assert heard(member, dealer, HANDSHAKE_BYTES + len(ping(0))) == greeting(3, 1) + ready() + ping(0)
 
 
 @pytest.mark.integration

@@ -1,5 +1,5 @@
-/* ZeroMQ sockets without a thread: ROUTERs that listen and DEALERs that connect, over ZMTP 3.0
- * (rfc.zeromq.org/spec/23), with the heartbeats of 3.1 (zmtp_heartbeat.c).
+/* ZeroMQ sockets without a thread: ROUTERs that listen and DEALERs that connect, over ZMTP 3.1
+ * (rfc.zeromq.org/spec/37). A peer may speak 3.0, which lacks the heartbeats (zmtp_heartbeat.c).
  *
  *   libzmq   send ─▶ I/O thread ─▶ kernel ─▶ I/O thread ─▶ process      wakes three threads
  *   here     send ───────────────▶ kernel ───────────────▶ process      wakes one

@@ -26,7 +26,7 @@ struct batch {
 void zmtp_enable_chunks(struct zmtp *z, const void *name, size_t name_size) {
     struct connection *c = zmtp_named(z, name, name_size);
     pthread_mutex_lock(&z->lock);
-    if (c && *c->address) c->chunks = c->knows_pong = true;
+    if (c && *c->address) c->chunks = c->has_heartbeats = true;
     pthread_mutex_unlock(&z->lock);
 }
 

@@ -12,12 +12,12 @@
 #include "zmtp_inside.h"
 #include "zmtp_origin.h"
 
-enum { GREETING_BYTES = 64, MECHANISM_AT = 12 };
+enum { GREETING_BYTES = 64, MAJOR_AT = 10, MINOR_AT = 11, MECHANISM_AT = 12 };
 enum { TLS_HANDSHAKE = 22 }; /* the first byte of what a caller with TLS sends */
 static const unsigned char properties[] = "\13Socket-Type\0\0\0\6ROUTER\10Identity\0\0\0"; /* and the literal's own zero */
 
-static const unsigned char greeting[GREETING_BYTES] = {0xff, [9] = 0x7f, 3, 0, 'N', 'U', 'L', 'L'};
-static const unsigned char curve_greeting[GREETING_BYTES] = {0xff, [9] = 0x7f, 3, 0, 'C', 'U', 'R', 'V', 'E', [32] = 1};
+static const unsigned char greeting[GREETING_BYTES] = {0xff, [9] = 0x7f, 3, 1, 'N', 'U', 'L', 'L'};
+static const unsigned char curve_greeting[GREETING_BYTES] = {0xff, [9] = 0x7f, 3, 1, 'C', 'U', 'R', 'V', 'E', [32] = 1};
 
 /* Send our greeting. With CURVE, the mechanism waits for the peer's greeting: libzmq's clients end the connection as soon
  * as they read another mechanism than theirs, perhaps before they have said which one that is. */
@@ -114,7 +114,7 @@ bool zmtp_greet(struct zmtp *z, struct connection *c) {
         send_greeting(z, c);
     }
     if (have > 0 && g[0] == TLS_HANDSHAKE) zmtp_refuse(z, c, "it uses TLS, but this side does not");
-    if ((have > 0 && g[0] != 0xff) || (have > 9 && !(g[9] & 1)) || (have > 10 && g[10] < 3)) return false;
+    if ((have > 0 && g[0] != 0xff) || (have > 9 && !(g[9] & 1)) || (have > MAJOR_AT && g[MAJOR_AT] < 3)) return false;
     if (have < GREETING_BYTES) return true;
     if (c->curve && z->advice && !memcmp(g + MECHANISM_AT, greeting + MECHANISM_AT, 20)) {
         if (z->advice_is_counted) zmtp_refuse(z, c, "it does not use CURVE");
@@ -128,6 +128,7 @@ bool zmtp_greet(struct zmtp *z, struct connection *c) {
         return false;
     }
     c->greeted = true;
+    c->knows_pong = g[MAJOR_AT] > 3 || g[MINOR_AT] >= 1;
     c->from = c->whole = c->scanned = c->from + GREETING_BYTES;
     if (c->curve) return true; /* the client speaks first */
     unsigned char ready[8 + sizeof properties] = "\4\51\5READY";

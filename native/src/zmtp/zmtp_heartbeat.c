@@ -6,9 +6,14 @@
  *
  * Our liveness. On a slow link, a peer's PING waits behind its requests while its timeout runs. So a peer that keeps
  * sending and gets nothing back receives a PONG without a PING. ZeroMQ counts it as traffic, and hides it from the program.
+ * A client that asks for chunks is treated so from the start, because even its first PING can wait behind a request.
+ *
+ * ZMTP 3.0 has neither command, and some of its implementations fail on a PONG. Others announce 3.0 and have heartbeats
+ * nevertheless, such as JeroMQ. So a peer of 3.0 gets empty messages instead of PONGs, until it has sent a PING.
  *
  * A DEALER with silence_ms_max uses both from the other side: it sends the PINGs, and reconnects after that much silence.
- * TCP's acknowledgements would prove less, because a proxy sends them also when it forwards nothing.
+ * TCP's acknowledgements would prove less, because a proxy sends them also when it forwards nothing. Its peer is
+ * always a member, and those up to 0.8.0 announce 3.0 but respond to PINGs, so it ignores the announced version.
  *
  * The owner can also be busy for seconds, for example with joining a response of a gigabyte. With `pongs_while_busy`, a
  * thread then sends PONGs in its place. It does so only while the owner's thread uses CPU time, and for a limited time, so
@@ -38,6 +43,18 @@ static void send_pong(struct zmtp *z, struct connection *c, const void *context,
         zmtp_push(z, c, &all, 1, false);
 }
 
+/* Send a PONG without a PING, or an empty message if the peer may not know PONGs. Clients ignore those, also between chunks. */
+static void send_sign_of_life(struct zmtp *z, struct connection *c) {
+    if (c->knows_pong) return send_pong(z, c, "", 0);
+    if (!STAILQ_EMPTY(&c->out.pieces)) return;
+    unsigned char empty[2] = {0}; /* no flags, and no length */
+    struct iovec all = {empty, sizeof empty}, inner = {empty, 0};
+    if (c->curve)
+        zmtp_push_sealed(z, c, &inner, 1, 0);
+    else
+        zmtp_push(z, c, &all, 1, true);
+}
+
 /* Queued output is a sign of life too, and causes a PONG when it arrives. */
 static void send_ping(struct zmtp *z, struct connection *c) {
     if (!STAILQ_EMPTY(&c->out.pieces)) return;
@@ -49,7 +66,7 @@ static void send_ping(struct zmtp *z, struct connection *c) {
 
 void zmtp_begin_pings(struct zmtp *z, struct connection *c) {
     if (!z->limits.silence_ms_max) return;
-    c->knows_pong = true;
+    c->has_heartbeats = c->knows_pong = true;
     c->ttl_ms = z->limits.silence_ms_max;
     zmtp_note_input(z, c);
     send_ping(z, c);
@@ -62,7 +79,7 @@ int zmtp_silence_ms(const struct zmtp *z, const void *name, size_t name_size) {
 }
 
 void zmtp_note_input(struct zmtp *z, struct connection *c) {
-    if (!c->knows_pong) return;
+    if (!c->has_heartbeats) return;
     c->has_received = true;
     if (z->heartbeats_at) return;
     z->checked_at = zmtp_milliseconds();
@@ -72,7 +89,7 @@ void zmtp_note_input(struct zmtp *z, struct connection *c) {
 void zmtp_answer_ping(struct zmtp *z, struct connection *c, const unsigned char *body, size_t size) {
     if (size < CONTEXT_AT || size > CONTEXT_AT + CONTEXT_BYTES_MAX || memcmp(body, "\4PING", NAME_BYTES)) return;
     if (!z->limits.silence_ms_max) c->ttl_ms = (uint32_t)(body[NAME_BYTES] << 8 | body[NAME_BYTES + 1]) * TTL_UNIT_MS;
-    c->knows_pong = true;
+    c->has_heartbeats = c->knows_pong = true;
     zmtp_note_input(z, c);
     send_pong(z, c, body + CONTEXT_AT, size - CONTEXT_AT);
 }
@@ -87,7 +104,7 @@ static bool has_unhandled_input(const struct connection *c) {
 static bool check(struct zmtp *z, struct connection *c, uint32_t passed_ms) {
     bool needs_ping = z->limits.silence_ms_max && !(c->has_received && c->has_sent);
     if (c->has_received) {
-        if (c->is_unanswered && !c->has_sent) send_pong(z, c, "", 0);
+        if (c->is_unanswered && !c->has_sent) send_sign_of_life(z, c);
         c->is_unanswered = !c->has_sent;
         c->silent_ms = 0;
     } else {
@@ -123,7 +140,7 @@ void zmtp_check_heartbeats(struct zmtp *z) {
     bool has_ttls = false;
     for (uint32_t i = 0; i < z->slots_count; i++) {
         struct connection *c = z->slots[i];
-        if (!c || !c->open || !c->knows_pong) continue;
+        if (!c || !c->open || !c->has_heartbeats) continue;
         if (check(z, c, passed_ms))
             has_ttls |= c->ttl_ms > 0;
         else
@@ -146,9 +163,9 @@ static int64_t cpu_milliseconds(clockid_t clock) {
 static void pong_all(struct zmtp *z) {
     for (uint32_t i = 0; i < z->slots_count; i++) {
         struct connection *c = z->slots[i];
-        if (!c || !c->open || !c->knows_pong) continue;
+        if (!c || !c->open || !c->has_heartbeats) continue;
         zmtp_write_queue(c);
-        send_pong(z, c, "", 0);
+        send_sign_of_life(z, c);
     }
 }
 

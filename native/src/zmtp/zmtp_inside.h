@@ -79,7 +79,8 @@ struct connection {
     bool chunks; /* see zmtp_enable_chunks */
     struct backlog backlog;
 
-    bool knows_pong;            /* it has sent a PING or asked for chunks, or it gets PINGs */
+    bool knows_pong;            /* it has announced ZMTP 3.1 or later, or has sent a PING, or it gets PINGs */
+    bool has_heartbeats;        /* it has sent a PING or asked for chunks, or it gets PINGs */
     bool has_received, has_sent; /* since the last check of heartbeats */
     bool is_unanswered;         /* it had sent something by that check, and has got nothing since */
     uint32_t ttl_ms, silent_ms; /* ttl_ms: of its last PING, or a DEALER's silence_ms_max; 0: no limit */

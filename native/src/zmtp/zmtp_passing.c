@@ -13,7 +13,7 @@
 
 struct passed {
     char address[INET6_ADDRSTRLEN];
-    uint8_t has_curve, chunks, knows_pong;
+    uint8_t has_curve, chunks, knows_pong, has_heartbeats;
     uint32_t ttl_ms, unread, unwritten;
     struct curve_session curve;
 };
@@ -38,6 +38,7 @@ static size_t save(const struct connection *c, unsigned char *state) {
     p.has_curve = c->curve != NULL;
     p.chunks = c->chunks;
     p.knows_pong = c->knows_pong;
+    p.has_heartbeats = c->has_heartbeats;
     p.ttl_ms = c->ttl_ms;
     p.unread = (uint32_t)(c->to - c->whole);
     p.unwritten = (uint32_t)unwritten(c);
@@ -81,6 +82,7 @@ static int restore(struct zmtp *z, struct connection *c, const struct passed *p,
     c->arrived = 1;
     c->chunks = p->chunks;
     c->knows_pong = p->knows_pong;
+    c->has_heartbeats = p->has_heartbeats;
     c->ttl_ms = p->ttl_ms;
     zmtp_want(z, c, zmtp_has_output(c));
     zmtp_note_input(z, c); /* starts the checks of its time to live */
