@@ -12,7 +12,7 @@
 #   ops/develop.sh mermaid                 only Node, npm and Mermaid, for the diagrams of the site
 #   ops/develop.sh test                    also the Python packages of `make test`
 #   ops/develop.sh integration             also ansible-lint, Go, Prometheus, Chromium, curl, ip, etcdctl 3.4,
-#                                          systemd-analyze, protoc with its Go plugin, and libzmq
+#                                          systemd-analyze, and protoc with its Go plugin
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/panels/preview.py
 #   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman and containerd with
@@ -161,7 +161,6 @@ get_go() {
 get_minimal_client_tools() {
     has protoc || optional protobuf-compiler
     has protoc-gen-go || optional protoc-gen-go
-    pkg-config --exists libzmq 2> /dev/null || optional libzmq3-dev pkg-config
 }
 
 get_browser() {

@@ -4,15 +4,15 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"log"
 	"os"
 	"strings"
-	"syscall"
 	"time"
 
-	zmq "github.com/pebbe/zmq4"
+	"github.com/go-zeromq/zmq4"
 	"google.golang.org/protobuf/proto"
 
 	pb "kvorum/bindings/minimal/kvorumpb"
@@ -34,7 +34,7 @@ type header struct {
 
 // connection is a DEALER socket with one request or stream in flight. Any failure ends the program.
 type connection struct {
-	socket *zmq.Socket
+	socket zmq4.Socket
 	batch  bytes.Buffer // the unread records of the last frame
 }
 
@@ -46,15 +46,17 @@ func check(err error) {
 	}
 }
 
+// failAfter ends the program with this message, unless the timer is stopped in time.
+func failAfter(limit time.Duration, message string) *time.Timer {
+	return time.AfterFunc(limit, func() { log.Fatal(message) })
+}
+
+// connect waits for the handshake. The socket never reconnects, so no request reaches a later process.
 func connect(endpoint string) *connection {
-	socket, err := zmq.NewSocket(zmq.DEALER)
-	check(err)
-	check(socket.SetReconnectIvl(-1))
-	check(socket.SetImmediate(true))
-	check(socket.SetLinger(0))
-	check(socket.SetSndtimeo(2 * time.Second))
-	check(socket.SetRcvtimeo(10 * time.Second))
-	check(socket.Connect(endpoint))
+	timer := failAfter(2*time.Second, "no connection within 2 s: the request was not sent")
+	defer timer.Stop()
+	socket := zmq4.NewDealer(context.Background(), zmq4.WithDialerMaxRetries(-1), zmq4.WithAutomaticReconnect(false))
+	check(socket.Dial(endpoint))
 	return &connection{socket: socket}
 }
 
@@ -64,23 +66,20 @@ func (c *connection) send(method, kind uint8, id uint64, message proto.Message) 
 	check(err)
 	head, err := binary.Append(nil, binary.LittleEndian, header{uint32(len(payload)), method, kind, 0, id})
 	check(err)
-	_, err = c.socket.SendBytes(append(head, payload...), 0)
-	if zmq.AsErrno(err) == zmq.Errno(syscall.EAGAIN) {
-		log.Fatal("no connection within 2 s: the request was not sent")
-	}
-	check(err)
+	check(c.socket.Send(zmq4.NewMsg(append(head, payload...))))
 }
 
 // receive fills message from the next record that arrives with this ID.
 func (c *connection) receive(id uint64, message proto.Message) {
+	timer := failAfter(10*time.Second, "no response within 10 s: the request may have been applied")
+	defer timer.Stop()
 	for {
 		for c.batch.Len() == 0 { // an empty frame has no records
-			frame, err := c.socket.RecvBytes(0)
-			if zmq.AsErrno(err) == zmq.Errno(syscall.EAGAIN) {
-				log.Fatal("no response within 10 s: the request may have been applied")
+			frame, err := c.socket.Recv()
+			if err != nil {
+				log.Fatalf("the connection was lost (%v): the request may have been applied", err)
 			}
-			check(err)
-			c.batch.Write(frame)
+			c.batch.Write(frame.Bytes())
 		}
 		var head header
 		check(binary.Read(&c.batch, binary.LittleEndian, &head))

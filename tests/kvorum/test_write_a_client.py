@@ -63,17 +63,18 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def go_module(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy of the Go client, in which the page's commands have generated the messages and run the client."""
+    """A copy of the Go client, in which the page's commands have generated the messages and run the client.
+
+    It is built without cgo, so these tests cover an implementation of ZMTP 3.0 that is not libzmq.
+    """
     go = Path(go_programs.compiler())
     skips.program("protoc")
     skips.program("protoc-gen-go")
-    if run(skips.program("pkg-config"), "--exists", "libzmq").returncode:
-        skips.lacking("the headers of libzmq: apt-get install libzmq3-dev")
     clone = tmp_path_factory.mktemp("clone")
     module = clone / "bindings/minimal"
     shutil.copytree(ROOT / "bindings/minimal", module, ignore=shutil.ignore_patterns("kvorumpb"))
     (clone / "kvorum").symlink_to(ROOT / "kvorum")
-    script = f"PATH={shlex.quote(str(go.parent))}:$PATH\n" + at(cluster.endpoint(0), GO_COMMANDS)
+    script = f"export CGO_ENABLED=0 PATH={shlex.quote(str(go.parent))}:$PATH\n" + at(cluster.endpoint(0), GO_COMMANDS)
     assert_succeeded(run("sh", "-ec", script, cwd=clone))
     return module
 
@@ -86,7 +87,7 @@ def program(request: pytest.FixtureRequest) -> list[str]:
         assert (python, endpoint) == (PYTHON, ENDPOINT)
         return [sys.executable, script]
     module = request.getfixturevalue("go_module")
-    built = run(go_programs.compiler(), "build", "-o", "minimal", ".", cwd=module)
+    built = run("env", "CGO_ENABLED=0", go_programs.compiler(), "build", "-o", "minimal", ".", cwd=module)
     assert built.returncode == 0, built.stderr
     return [str(module / "minimal")]
 
