@@ -16,7 +16,8 @@
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/panels/preview.py
 #   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman and containerd with
-#                                          their network plugins, iptables, HAProxy, nginx, nft, Spin and Atheris
+#                                          their network plugins, iptables, HAProxy, nginx, nft, Spin, Atheris, and
+#                                          mkfs for btrfs and XFS
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -266,6 +267,8 @@ soak)
     has haproxy || optional haproxy
     get_nginx
     has nft || optional nftables
+    has mkfs.btrfs || optional btrfs-progs
+    has mkfs.xfs || optional xfsprogs
     has spin || optional spin
     has clang || optional clang libclang-rt-dev
     . ops/locked.sh
