@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import mmap
 import os
+
+from cluster.runtime.mapped_file import map_file
 
 _BYTES = 8
 
@@ -13,7 +14,6 @@ def shared_cell(run_dir: str, name: str, count: int = 1) -> memoryview:
     aligned store is atomic. Raises OSError if the file can't be created."""
     fd = os.open(os.path.join(run_dir, name), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        os.posix_fallocate(fd, 0, count * _BYTES)  # on a full disk, writing to an unallocated mapped page raises SIGBUS
-        return memoryview(mmap.mmap(fd, count * _BYTES)).cast("q")
+        return memoryview(map_file(fd, count * _BYTES)).cast("q")
     finally:
         os.close(fd)

@@ -32,7 +32,7 @@ class Exit(IntEnum):
     UNAVAILABLE = 71
     """Exit code: an address, a name, a free port or lock, a file or a mount is missing, but may still come."""
     DISK_FAILED = 74
-    """Exit code: a write or fsync failed. The page cache's state is then unknown, so the operation is not retried."""
+    """Exit code: a write or fsync failed, and not for lack of space. The disk must not be used again."""
     NO_SPACE = 75
     """Exit code: the disk is full. The data on it is intact, and space may become free."""
 
@@ -73,6 +73,16 @@ def errno_of(error: BaseException | None) -> int | None:
             return error.errno
         error = error.__cause__
     return None
+
+
+def lacks_space(error: BaseException) -> bool:
+    """Whether `error` or its cause says that a disk is full, or that a disk quota is used up."""
+    return errno_of(error) in (errno.ENOSPC, errno.EDQUOT)
+
+
+def exit_for_write(error: BaseException) -> Exit:
+    """The exit code for a write, sync or rename that has failed. A full disk is not a failed one."""
+    return Exit.NO_SPACE if lacks_space(error) else Exit.DISK_FAILED
 
 
 def exit_for_setting(error: BaseException) -> Exit:

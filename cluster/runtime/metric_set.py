@@ -17,7 +17,6 @@ metrics.
 
 from __future__ import annotations
 
-import errno
 import fcntl
 import mmap
 import os
@@ -26,6 +25,8 @@ from typing import NamedTuple, TypeVar, cast
 from zlib import crc32
 
 from cluster.runtime.cells import Cells, Counter, Gauge, Histogram
+from cluster.runtime.exits import lacks_space
+from cluster.runtime.mapped_file import map_file
 
 Labels = tuple[tuple[str, str], ...]
 """Label names and values of one series."""
@@ -75,9 +76,7 @@ class MetricSet:
     def open(self, path: str | None) -> None:
         """Store the metrics in the file `path`, continuing from its values. With None, use private memory.
 
-        Private memory is also used when the file system is full: a store into a mapped page without a disk block would
-        kill the process (SIGBUS). So the blocks are reserved first, and without them the node runs without these
-        metrics.
+        Private memory is also used when the file system is full. The node then runs without these metrics.
         """
         self.path = path
         size = self._size * 8
@@ -91,12 +90,11 @@ class MetricSet:
             has_same_layout = os.pread(fd, 8, 0) == self._signature() and os.fstat(fd).st_size == size
             if not has_same_layout:
                 os.ftruncate(fd, 0)
-                os.ftruncate(fd, size)
-                os.posix_fallocate(fd, 0, size)
-                os.pwrite(fd, self._signature(), 0)
-            self._bind(_cells(mmap.mmap(fd, size)))
+            memory = map_file(fd, size)
+            memory[:8] = self._signature()
+            self._bind(_cells(memory))
         except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            if not lacks_space(error):
                 raise
             self.open(None)
         finally:
@@ -120,7 +118,7 @@ class MetricSet:
         return sum(cells[series.at] for series in self.series if series.name == name) if cells else 0.0
 
     def reset_gauges(self, path: str) -> None:
-        """Set all gauges to 0. The supervisor calls this when the process has ended."""
+        """Set all gauges to 0. The supervisor calls this when the process has ended. Raises OSError."""
         if self.read(path) is None:
             return
         with open(path, "r+b") as file:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import gc
 import os
 import signal
@@ -10,7 +9,7 @@ from types import FrameType
 
 from cluster.runtime import log, memory_limit
 from cluster.runtime.child import die_with_parent
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import Exit, exit_for_write
 from storage.engine.rocks_errors import StoreDamaged
 
 
@@ -64,4 +63,4 @@ def exit_for(error: OSError) -> Exit:
     """The exit code for a disk error."""
     if isinstance(error, StoreDamaged):
         return Exit.DAMAGED
-    return Exit.NO_SPACE if error.errno in (errno.ENOSPC, errno.EDQUOT) else Exit.DISK_FAILED
+    return exit_for_write(error)

@@ -16,11 +16,13 @@ boot id. The file lies in the WAL's directory, because it describes that log and
 
 from __future__ import annotations
 
-import mmap
 import os
 from typing import Final
 
 from cluster.runtime import log
+from cluster.runtime.exits import lacks_space
+from cluster.runtime.mapped_file import map_file
+from kvorum._shared.filesystem import exists
 
 FILE_NAME: Final = "high-water"
 BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
@@ -99,6 +101,7 @@ def open_high_water(wal_dir: str) -> HighWater:
     """Open or create the high-water mark of the member with this WAL.
 
     A member must start on a full disk. So if the file cannot be created, the mark is kept in memory, with a warning.
+    If a file with a mark lacks space, this raises OSError: a later process would take that outdated mark for exact.
     """
     path = os.path.join(wal_dir, FILE_NAME)
     boot = _boot()
@@ -106,11 +109,12 @@ def open_high_water(wal_dir: str) -> HighWater:
         os.makedirs(wal_dir, 0o700, exist_ok=True)
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            os.posix_fallocate(fd, 0, _BYTES)  # on a full disk, writing to an unallocated page would raise SIGBUS
-            return HighWater(memoryview(mmap.mmap(fd, _BYTES)), boot)
+            return HighWater(memoryview(map_file(fd, _BYTES)), boot)
         finally:
             os.close(fd)
     except OSError as error:
+        if lacks_space(error) and exists(path) and os.path.getsize(path):
+            raise
         log.warn(f"cannot use {path}: {error}. After a restart without a leader, the revision may be older for a while")
         return HighWater(None, boot)
 
