@@ -82,8 +82,8 @@ class DataDir:
         return epochs.next_epoch(self.path)
 
     def release_reserve(self) -> None:
-        """Delete the file that reserves disk space for emergencies (cluster/apply/space/reserve_file.py), so that the
-        node can start on a full disk. Call this while the apply process is not running; it creates the file again."""
+        """Delete the file that reserves disk space for emergencies (cluster/apply/space/reserve_file.py), so that a
+        process can start on a full disk. The apply process creates the file again when there is space."""
         with contextlib.suppress(FileNotFoundError):
             os.unlink(os.path.join(self.path, files.RESERVE))
             log.warn(f"the disk is full: using the space of {self.path}/reserve to start")

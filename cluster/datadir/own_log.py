@@ -26,6 +26,7 @@ from cluster.config.node import NodeConfig
 from cluster.datadir import provisional, records
 from cluster.datadir.data_dir import UnusableDataDir, record_successor
 from cluster.datadir.files import ADMITTED, REFUSED
+from cluster.datadir.unusable import cannot_write
 from cluster.runtime.exits import Exit
 from kvorum._shared.filesystem import sync_dir
 
@@ -83,7 +84,7 @@ class OwnLog:
         try:
             provisional.admit(self._directory)
         except OSError as error:
-            raise UnusableDataDir(Exit.DISK_FAILED, f"cannot write to {self._directory}: {error.strerror}") from error
+            raise cannot_write(self._directory, error) from error
 
     def record_successor(self, successor: NodeConfig) -> None:
         """Write successor.json, from which the supervisor replaces the member by one with the identity in `successor`.

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import errno
-
 from cluster.datadir import access
-from cluster.runtime.exits import Exit, exit_for_setting
+from cluster.runtime.exits import Exit, exit_for_setting, exit_for_write
 
 
 class UnusableDataDir(Exception):
@@ -23,5 +21,4 @@ def cannot_use(path: str, error: OSError, code: Exit | None = None) -> UnusableD
 
 
 def cannot_write(path: str, error: OSError) -> UnusableDataDir:
-    code = Exit.NO_SPACE if error.errno in (errno.ENOSPC, errno.EDQUOT) else Exit.DISK_FAILED
-    return UnusableDataDir(code, f"cannot write {path}: {error.strerror}{access.explain(error)}")
+    return UnusableDataDir(exit_for_write(error), f"cannot write {path}: {error.strerror}{access.explain(error)}")

@@ -118,7 +118,8 @@ def _build(
 
 
 def _serve(process: Process, node: NodeConfig, opened: OpenedLog, link: RaftLink, raftd: Raftd) -> int:
-    """Run the loop until the process is asked to stop, or a fault ends it. Returns the exit code.
+    """Run the loop until the process is asked to stop, or a fault ends it. Returns the exit code. Raises NoSpace or
+    WalFailed.
 
     Besides the turns, this records the member's admission to its cluster in the data directory, once. A member is
     admitted when its peers have accepted its log. While a restored member waits for that, this also checks that the
@@ -144,10 +145,6 @@ def _serve(process: Process, node: NodeConfig, opened: OpenedLog, link: RaftLink
                 restore_check.begin()
                 if restore_check.conflict:
                     return process.fatal(Exit.USAGE, restore_check.conflict)
-    except NoSpace as full:
-        return process.fatal(Exit.NO_SPACE, f"no space left for the log in {node.wal_dir}: {full}")
-    except WalFailed as failed:
-        return process.fatal(Exit.DISK_FAILED, f"writing the log in {node.wal_dir} failed: {failed}")
     except UnusableDataDir as failed_note:
         return process.fatal(failed_note.code, str(failed_note))
     except LogLost as lost:
@@ -200,8 +197,10 @@ def main(argv: Sequence[str]) -> int:
     link.is_applying = opened.may_apply
     try:
         raftd = _build(process, node, opened, link, metrics, epoch)
+        return 0 if raftd is None else _serve(process, node, opened, link, raftd)
+    except (NoSpace, WalFailed) as failed:
+        return process.fatal(exit_for(failed), f"writing the log in {node.wal_dir} failed: {failed}")
     except LogLost as lost:
         return process.fatal(Exit.DAMAGED, str(lost))
     except UnusableDataDir as unusable:
         return process.fatal(unusable.code, str(unusable))
-    return 0 if raftd is None else _serve(process, node, opened, link, raftd)

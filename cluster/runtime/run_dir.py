@@ -32,6 +32,8 @@ import stat
 import tempfile
 from collections.abc import Iterator, Mapping
 
+from cluster.runtime.exits import lacks_space
+
 PREFIX = "kvorum-"
 MARK = "OWNER"
 SOCKET_PATH_MAX = 107
@@ -69,17 +71,20 @@ class RunDir:
         if data_dir:
             _remove_stale(data_dir)
         failures = []
+        full = None
         for base in _bases(environment, data_dir):
             try:
                 run_dir = cls._create_in(base)
             except OSError as error:
                 failures.append(f"{base}: {error.strerror}")
+                full = error if lacks_space(error) else full
                 continue
             if os.path.isdir(run_dir.path):
                 return run_dir
             run_dir.remove()
             failures.append(f"{base}: the path is too long, and /proc is not mounted")
-        raise OSError(f"no directory for local sockets; set $RUNTIME_DIRECTORY to one ({'; '.join(failures)})")
+        reason = f"no directory for local sockets; set $RUNTIME_DIRECTORY to one ({'; '.join(failures)})"
+        raise OSError(reason) from full
 
     @classmethod
     def _create_in(cls, base: str) -> RunDir:

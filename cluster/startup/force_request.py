@@ -25,7 +25,7 @@ from cluster.config.node import NodeConfig
 from cluster.datadir import files, records
 from cluster.datadir.unusable import UnusableDataDir
 from cluster.runtime import last_quorum, log
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import exit_for_write
 from kvorum._shared.filesystem import exists, sync_dir
 
 VARIABLE = "HELM_FORCE_REQUEST"
@@ -57,7 +57,7 @@ def record(config: NodeConfig, environment: Mapping[str, str]) -> None:
             path.unlink()
             sync_dir(config.data_dir)
         except OSError as error:
-            raise UnusableDataDir(Exit.DISK_FAILED, f"cannot delete {path}: {error.strerror}") from error
+            raise UnusableDataDir(exit_for_write(error), f"cannot delete {path}: {error.strerror}") from error
     elif requested is not None and (config.force_new_cluster or _is_new_member(config)):
         records.write(config.data_dir, files.FORCED, requested, is_required=True)
 

@@ -132,7 +132,21 @@ def main(argv: Sequence[str]) -> int:
         return 0
     die_with_parent()
     setproctitle(title)
-    code: int = importlib.import_module(module).main(arguments)
+    return _run(module, arguments)
+
+
+def _run(module: str, arguments: Sequence[str]) -> int:
+    """Run a process's `main`, and return its exit code. A lack of space, in whichever file, is not a bug."""
+    from cluster.runtime import log
+    from cluster.runtime.exits import Exit, lacks_space
+
+    try:
+        code: int = importlib.import_module(module).main(arguments)
+    except OSError as error:
+        if not lacks_space(error):
+            raise
+        log.final_error(f"the disk of the data directory or of the run directory is full: {error}")
+        return Exit.NO_SPACE
     return code
 
 

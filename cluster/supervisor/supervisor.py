@@ -10,7 +10,7 @@ It starts raft, apply, watch and the gateways, each as a process with an epoch t
 (cluster/datadir/data_dir.py), and restarts those that end. If an exit code indicates that a restart cannot help
 (cluster/runtime/exits.py), it stops the whole node: after a failed fsync, for example, the same disk must not be used
 again. It also serves /metrics and /health, in threads (cluster/supervisor/monitoring/server.py). Clients' requests
-don't pass through it.
+don't pass through it. If one of its own steps lacks disk space, it waits (cluster/startup/space_wait.py).
 
 It reports a process that keeps crashing (cluster/runtime/crash_loops.py). If the run directory or a file in it is
 removed, it stops all processes and starts them in a new one. If another node on the machine needs one of this node's
@@ -31,7 +31,8 @@ import os
 import resource
 import secrets
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from cluster.config import exposure
@@ -39,12 +40,21 @@ from cluster.config.node import NodeConfig
 from cluster.datadir import provisional
 from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.runtime import crash_loops, log, memory_limit, systemd
-from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
+from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting, lacks_space
 from cluster.runtime.health_checks import HealthChecks
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.stop_times import GRACE_SECONDS, gateways_grace_seconds
-from cluster.startup import force_request, launcher, lost_member, node_key, node_log, opening, setting_warnings
+from cluster.startup import (
+    force_request,
+    launcher,
+    lost_member,
+    node_key,
+    node_log,
+    opening,
+    setting_warnings,
+    space_wait,
+)
 from cluster.startup.ports import Ports
 from cluster.startup.renewal import Renewal
 from cluster.supervisor.forks import Fork, Forks, NoForkServer
@@ -94,7 +104,7 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
     config = exposure.restrict(config)
     warnings = [*notes, *setting_warnings.find(config)]
     try:
-        config = node_log.start(config, warnings)
+        config = space_wait.retry(partial(node_log.start, config, warnings))
     except OSError as error:
         log.error(f"cannot write the log to {error.filename} (--log-outputs): {error.strerror}")
         return exit_for_setting(error)
@@ -103,7 +113,8 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
         log.error(refusal)
         return Exit.USAGE
     try:
-        data = opening.open_directory(force_request.apply(config, environment), environment)
+        config = force_request.apply(config, environment)
+        data = space_wait.retry(partial(opening.open_directory, config, environment))
     except launcher.NodeEnds as ended:
         return ended.code
     except UnusableDataDir as unusable:
@@ -128,7 +139,7 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
 class Supervisor:
     """Runs a node whose data directory is locked.
 
-    The constructor creates the run directory, which the caller removes. It raises OSError.
+    The constructor creates the run directory, which the caller removes. It waits for space, and raises OSError.
     """
 
     def __init__(self, data: DataDir, ports: Ports, environment: Mapping[str, str]) -> None:
@@ -144,11 +155,26 @@ class Supervisor:
         self._manager.add_reader(self._forks.fileno(), self._forks.collect)
         self._monitoring: MonitoringServer | None = None
         self._awaited: list[int] = []  # the listeners of the monitoring server, until it is started
-        self._enter(RunDir.create(environment, config.data_dir))
+        self.run_dir = self._with_space(self._create_run_dir)
+
+    def _with_space[Result](self, step: Callable[[], Result]) -> Result:
+        """Call `step`, and repeat it while it lacks disk space, unless the node must stop."""
+        return space_wait.retry(step, lambda: self._manager.stopping)
+
+    def _create_run_dir(self) -> RunDir:
+        """Create a run directory for the processes that start from now on. Raises OSError, and then leaves none."""
+        run_dir = RunDir.create(self._environment, self.config.data_dir)
+        try:
+            self._enter(run_dir)
+        except BaseException as error:
+            run_dir.remove()
+            if isinstance(error, OSError) and lacks_space(error):
+                raise OSError(f"cannot write to the run directory {run_dir.location}: {error.strerror}") from error
+            raise
+        return run_dir
 
     def _enter(self, run_dir: RunDir) -> None:
-        """Switch to this run directory. Processes that start from now on use it."""
-        self.run_dir = run_dir  # first, so that it is the one to be removed after an error
+        """Write the node's files into a new run directory."""
         self.config = node_key.prepare(self.config._replace(run_dir=run_dir.path))
         os.mkdir(metrics_directory(run_dir.path), 0o700)
         self._node_json = os.path.join(run_dir.path, "node.json")
@@ -228,7 +254,7 @@ class Supervisor:
         Raises CannotMove or UnusableDataDir.
         """
         self._stop_processes()
-        self.data.discard_provisional()
+        self._with_space(self.data.discard_provisional)
         self.config = self.data.with_identity(self.config)
         log.info(f"cluster {self.config.cluster_id:x} has added this node as the learner {self.config.member_id:x}")
         self._renew_run_dir()
@@ -237,9 +263,9 @@ class Supervisor:
         """Replace the run directory by a new one. No process may be running. Raises CannotMove."""
         self._close_monitoring()
         try:
-            new = RunDir.create(self._environment, self.config.data_dir)
+            new = self._with_space(self._create_run_dir)
             self.run_dir.remove()
-            self._enter(new)
+            self.run_dir = new
             self._open_monitoring()
         except OSError as error:
             raise CannotMove(f"cannot move to a new run directory: {error}") from error
@@ -253,7 +279,7 @@ class Supervisor:
         try:
             for setting in settings:
                 self.config = self._ports.move(self.config, setting, "is needed by another node")
-            self.config.save(f"{self._node_json}.new")
+            self._with_space(partial(self.config.save, f"{self._node_json}.new"))
             os.rename(f"{self._node_json}.new", self._node_json)  # a process that has just started may be reading it
             self._manager.stop(users & {"watch"}, users & {"apply"}, grace_seconds=GRACE_SECONDS)
             self._close_monitoring()
@@ -289,12 +315,12 @@ class Supervisor:
         """
         for job in self._preparations():
             try:
-                launcher.run(job, self.config, self._environment)
+                self._with_space(partial(launcher.run, job, self.config, self._environment))
             except launcher.NodeEnds as ended:
                 if job is launcher.FORCE_NEW_CLUSTER and ended.code == Exit.USAGE:  # it has refused
                     force_request.record(self.config, self._environment)
                 raise
-        force_request.record(self.config, self._environment)
+        self._with_space(partial(force_request.record, self.config, self._environment))
 
     def _preparations(self) -> Iterator[launcher.Job]:
         """Yield the one-off jobs that must succeed before the node's processes start.
@@ -363,21 +389,36 @@ class Supervisor:
         except OSError as error:
             if error.errno == errno.EIO:
                 raise UnusableDataDir(Exit.DISK_FAILED, f"writing to {self.config.data_dir} failed: {error}") from error
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            if not lacks_space(error):
                 raise CannotStart(str(error)) from error
-            # The disk is full. Free the reserve file for the next attempt, unless apply, which manages it, runs.
-            if not self._manager.processes["apply"].pid:
-                self.data.release_reserve()
+            self._release_reserve()
             raise CannotStart(f"{self.config.data_dir}: {error.strerror}") from error
         finally:
             os.close(lock)
 
+    def _release_reserve(self) -> None:
+        """Give the reserve file's space to the next start of a process."""
+        try:
+            self.data.release_reserve()
+        except OSError as error:  # on a copy-on-write file system, even a deletion needs space
+            log.warn(f"cannot delete {error.filename}: {error.strerror}")
+
     def _on_exit(self, name: str, code: int) -> int:
-        self._metric_sets[name].reset_gauges(os.path.join(metrics_directory(self.config.run_dir), name))
+        try:
+            self._metric_sets[name].reset_gauges(os.path.join(metrics_directory(self.config.run_dir), name))
+        except OSError as error:
+            log.warn(f"cannot reset the metrics of {name} in {self.run_dir.location}: {error.strerror}")
+        if name == "raft" and code == Exit.NO_SPACE and self._wal_shares_disk():
+            self._release_reserve()
         if code in FINAL:
             log.error(f"{name} {describe(code)}: this node stops")
             return code
         return RESTART
+
+    def _wal_shares_disk(self) -> bool:
+        """Whether the WAL is on the file system of the reserve file."""
+        wal_dir = self.config.wal_dir
+        return os.path.isdir(wal_dir) and os.stat(wal_dir).st_dev == os.stat(self.config.data_dir).st_dev
 
     def _write_pids(self) -> None:
         self.data.write_pids({**self.pids(), "run_dir": self.config.run_dir})
@@ -421,5 +462,5 @@ def _check_audit_log(config: NodeConfig) -> None:
         if config.audit_log:
             os.close(os.open(config.audit_log, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600))
     except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+        if not lacks_space(error):
             raise OSError(f"cannot write {config.audit_log} (--audit-log): {error.strerror}") from error

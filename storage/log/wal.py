@@ -21,8 +21,9 @@ discard the oldest ones, once the store has their effects.
 - The log records which segments are released before any file is removed, so a missing file can be distinguished from a
   released one.
 - A failed write or sync is final: every later call raises WalFailed. The process must end, since the only way to
-  find out what the disk holds is to read it again. A full disk is different: NoSpace is raised before any part of the
-  call is accepted, and later calls may succeed.
+  find out what the disk holds is to read it again. That includes a lack of space on a copy-on-write file system,
+  where overwriting a segment needs new blocks. If only a new segment lacks space, NoSpace is raised before any part of
+  the call is accepted, and later calls may succeed.
 
 native/segments.py and docs/internals/formats.md define damage, how it differs from the effects of a crash, and what
 can't be detected.
@@ -175,7 +176,7 @@ class WriteAheadLog:
           log_id: the id of a new log. The default is a random one.
         Raises:
           Damaged: what is on disk is not what was written there, or is another member's. Nothing was changed.
-          NoSpace: there is no space for a first segment, or to extend a truncated last one to its full size.
+          NoSpace: there is no space for a first segment, or to repair the end of the last one.
           WalFailed: the disk refused a write or sync.
           OSError: the directory is held by another process (EWOULDBLOCK) or can't be read.
         """

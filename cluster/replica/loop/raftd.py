@@ -17,9 +17,9 @@ Steps 2 and 3 do not depend on each other. The member that made the newest propo
 gets no message of a peer. The check needs the store's applied index, so a raft process that starts while apply is down
 waits for it; later it continues without apply.
 
-**A WAL error ends the process** (Exit.DISK_FAILED). It never retries, because after a failed fsync the content of the
-page cache is unknown. A full disk is different: the core knows the WAL's free space and stays within it. The process
-exits only when terms and votes have used up the space reserved for them (Exit.NO_SPACE), and is then restarted.
+**A WAL error ends the process.** It never retries, because after a failed fsync the content of the page cache is
+unknown. If space was lacking (Exit.NO_SPACE), the process is restarted; otherwise the node stops (Exit.DISK_FAILED).
+The core stays within the WAL's allocated space, so only terms, votes and a copy-on-write file system can run out of it.
 
 **The log releases only entries that this member's store has on disk.** It keeps more for members that are behind, up to
 a limit (log_retention.py). A member that lacks more gets a snapshot of the store (snapshots.py).

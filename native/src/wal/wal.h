@@ -12,7 +12,8 @@
  * - The position rises only after fdatasync has returned 0 for every byte before it. After a failed write or sync it
  *   never rises again: it is unknown what the page cache holds, and a later success would prove nothing.
  * - Everything accepted has a place: wal_append() takes records only if the current segment and the allocated spares
- *   can hold them. So a full disk refuses a batch before any of it is accepted.
+ *   can hold them. So a full disk refuses a batch before any of it is accepted. A copy-on-write file system can still
+ *   refuse the write or the sync. That is a failure like any other, and wal_open() recovers from it once there is space.
  * - Every record names the point up to which its segment was on disk when the record was written (`base`). So the
  *   reader can tell a group that a power loss tore (no later record: cut it) from damage to synced data (there is a
  *   later record: refuse). For this, the writer adds a mark after each group when it is idle.

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
@@ -50,6 +51,10 @@ class Disks(Cluster):
         """The same for writes. Half of the data is written."""
         self._control(node, f"write {part} {nth}")
 
+    def lack_space(self, node: int, part: str) -> None:
+        """Let syncs fail with ENOSPC until `heal`."""
+        self._control(node, f"full {part}")
+
     def heal(self, node: int) -> None:
         self._control(node, "")
 
@@ -64,14 +69,22 @@ class Disks(Cluster):
 
 
 @contextlib.contextmanager
-def small_disk(directory: Path, mebibytes: int) -> Iterator[Path]:
-    """Mount a file system of this size at `directory`. Skips the test if that is not possible. Nodes that start in
-    the block have WAL segments of the real size."""
+def small_disk(directory: Path, mebibytes: int, file_system: str = "tmpfs", *options: str) -> Iterator[Path]:
+    """Mount a file system of this size at `directory`, with these mount options. Skips the test if that is not
+    possible. Nodes that start in the block have WAL segments of the real size."""
     directory.mkdir(parents=True)
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m,mode=700", "none", str(directory)]
-    if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, check=False).returncode:
-        skips.lacking("the right to mount a file system")
+    with tempfile.NamedTemporaryFile(dir=directory.parent) as image:  # the loop device keeps it until the unmount
+        if file_system == "tmpfs":
+            source, options = "none", (f"size={mebibytes}m", *options)
+        else:
+            source, options = image.name, ("loop", *options)
+            image.truncate(mebibytes << 20)
+            subprocess.run([skips.program(f"mkfs.{file_system}"), "-q", source], capture_output=True, check=True)
+        mount = ["mount", "-t", file_system, "-o", ",".join(options), source, str(directory)]
+        if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, check=False).returncode:
+            skips.lacking(f"the right to mount {file_system}")
     try:
+        directory.chmod(0o700)
         with mock.patch.dict(os.environ, REAL_SEGMENTS):
             yield directory
     finally:

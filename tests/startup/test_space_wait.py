@@ -1,0 +1,40 @@
+"""The supervisor repeats a step only while it lacks space."""
+
+from __future__ import annotations
+
+import errno
+import os
+from unittest.mock import Mock
+
+import pytest
+
+from cluster.datadir.unusable import UnusableDataDir, cannot_write
+from cluster.runtime.exits import Exit
+from cluster.startup import space_wait
+
+
+@pytest.fixture(autouse=True)
+def _no_pause(monkeypatch):
+    monkeypatch.setattr(space_wait, "PAUSE_SECONDS", 0)
+
+
+def failure(number):
+    cause = OSError(number, os.strerror(number))
+    error = cannot_write("member.json", cause)
+    error.__cause__ = cause
+    return error
+
+
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
+def test_a_step_is_repeated_until_there_is_space(number, capfd):
+    assert space_wait.retry(Mock(side_effect=[failure(number), failure(number), "done"])) == "done"
+    assert capfd.readouterr().err.count("waiting for disk space: cannot write member.json") == 1
+
+
+@pytest.mark.parametrize(
+    ("number", "is_stopping", "code"), [(errno.EIO, False, Exit.DISK_FAILED), (errno.EDQUOT, True, Exit.NO_SPACE)]
+)
+def test_a_failed_disk_or_a_stop_ends_the_wait(number, is_stopping, code):
+    with pytest.raises(UnusableDataDir) as raised:
+        space_wait.retry(Mock(side_effect=[failure(number), "done"]), lambda: is_stopping)
+    assert raised.value.code is code
