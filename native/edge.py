@@ -318,11 +318,12 @@ class Edge:
             raise ValueError("edge: not a batch of responses")
         return matched
 
-    def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int:
+    def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int], more: bool = False) -> int:
         """Send one message to each stream of `calls` (array "Q"): the payload, and then that stream's suffix.
 
         The suffix of stream i is suffixes[ends[i-1]:ends[i]], and has at most EDGE_SUFFIX_MAX bytes. `ends` is an array
-        "I". Returns how many streams were found.
+        "I". With `more`, the message shares its write with that of the next call, which must follow at once.
+        Returns how many streams were found.
         Raises ValueError if the ends decrease, are too far apart, or exceed the suffixes.
         """
         if len(calls) != len(ends):
@@ -330,7 +331,7 @@ class Edge:
         ids = ffi.from_buffer("uint64_t[]", calls)
         places = ffi.from_buffer("uint32_t[]", ends)
         sizes = len(calls), suffixes, len(suffixes)
-        found: int = lib.edge_fan_out(self._edge, payload, len(payload), ids, places, *sizes)
+        found: int = lib.edge_fan_out(self._edge, payload, len(payload), ids, places, *sizes, more)
         if found < 0:
             raise ValueError("edge: the ends do not fit the suffixes") if ffi.errno == errno.EINVAL else _error("edge")
         return found

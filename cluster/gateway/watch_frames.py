@@ -5,8 +5,8 @@
 
 Frames that have only messages of gRPC streams usually do not come here: C code forwards them directly.
 
-If the gateway is behind, several shared records wait for the same watchers. They are joined up to JOINED_BYTES, under
-the last one's header. That saves a write for each watcher, and a message at each client.
+Consecutive shared records for the same watchers share one write to each client, up to JOINED_BYTES. Unless they are
+marked SEPARATE, they also become one response under the last one's header, which saves the client a message.
 
 The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 
@@ -24,7 +24,7 @@ from typing import Protocol
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.internal_calls import record_headers
 from cluster.gateway.responses import INTERNAL, Responses
-from cluster.ipc.shared_records import BOOKMARK, SHARED_HEAD
+from cluster.ipc.shared_records import BOOKMARK, SEPARATE, SHARED_HEAD
 from kvorum import wire
 from kvorum.wire import Kind
 from storage import tags
@@ -37,11 +37,11 @@ class Front(Protocol):
     """The part of native.edge.Edge that is used here."""
 
     def deliver(self, batch: bytes) -> int: ...
-    def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int: ...
+    def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int], more: bool) -> int: ...
 
 
 class _Shared:
-    """Joins consecutive shared records with the same watchers into one response, and sends it to each of them.
+    """Collects consecutive shared records with the same watchers, and sends their responses to each of them.
 
     A *shared record* holds one WatchResponse without watch_id, and the list of the watchers that get it.
     """
@@ -50,12 +50,12 @@ class _Shared:
         self._front = front
         self._responses = responses
         self._watchers = b""
-        self._header = b""
-        self._events: list[bytes] = []
+        self._messages: list[list[bytes]] = []  # each has a header, and then events
+        self._is_separate = False
         self._size = 0
 
-    def add(self, frame: bytes, start: int, end: int) -> None:
-        """Add the events of the shared record frame[start:end], after sending earlier ones that it cannot join."""
+    def add(self, frame: bytes, start: int, end: int, is_separate: bool) -> None:
+        """Add the shared record frame[start:end], after sending earlier ones that it cannot be sent with."""
         (count,) = SHARED_HEAD.unpack_from(frame, start)
         at = start + SHARED_HEAD.size
         # The record lists its watchers (stream id and watch id, 8 bytes each), then has the header field (tag, length,
@@ -65,30 +65,37 @@ class _Shared:
         watchers = frame[at:header]
         if watchers != self._watchers or self._size + end - events > JOINED_BYTES:
             self.send()
+        if is_separate or self._is_separate or not self._messages:
+            self._messages.append([b""])
+        message = self._messages[-1]
+        message[0] = frame[header:events]
+        message.append(frame[events:end])
         self._watchers = watchers
-        self._header = frame[header:events]
-        self._events.append(frame[events:end])
+        self._is_separate = is_separate
         self._size += end - events
 
     def send(self) -> None:
-        """Send the response, appending each stream's watch_id. Protobuf allows fields in any order."""
-        if not self._events:
+        """Send the responses, appending each stream's watch_id. Protobuf allows fields in any order."""
+        if not self._messages:
             return
         suffixes = bytearray()
         ends = array("I")
         calls = array("Q")
-        payload = b"".join([self._header, *self._events])
+        payloads = [b"".join(message) for message in self._messages]
         for id, watch_id in struct.iter_unpack("<Qq", self._watchers):
             suffix = int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id)
             if id & INTERNAL:
-                self._responses.send(id, payload + suffix)
+                for payload in payloads:
+                    self._responses.send(id, payload + suffix)
             else:
                 calls.append(id)
                 suffixes += suffix
                 ends.append(len(suffixes))
         if calls:
-            self._front.fan_out(payload, calls, bytes(suffixes), ends)
-        self._events = []
+            all_suffixes = bytes(suffixes)
+            for number, payload in enumerate(payloads, 1):
+                self._front.fan_out(payload, calls, all_suffixes, ends, number < len(payloads))
+        self._messages = []
         self._size = 0
 
 
@@ -109,7 +116,7 @@ def route_watch_frame(frame: bytes, front: Front, dispatcher: Dispatcher) -> Non
                 front.deliver(frame[run : start - wire.HEADER.size])
             run = end
             if kind == Kind.STREAM_SHARE:
-                shared.add(frame, start, end)
+                shared.add(frame, start, end, status == SEPARATE)
             elif kind == BOOKMARK:
                 dispatcher.watches.on_bookmark(id, frame[start:end])
             else:

@@ -18,6 +18,8 @@ this byte is not a valid one."""
 SHARED_HEAD = struct.Struct("<I")
 """The head of a shared record: the number of watchers. A u64 stream and an i64 watch_id follow for each of them, and
 then a WatchResponse without watch_id."""
+SEPARATE: Final = 1
+"""The status of a shared record whose response the gateway must not merge with another."""
 BOOKMARK: Final = 64
 """The record kind of a bookmark, which the gateway stores instead of passing it on to the stream's client. The value
 differs from all kinds in wire.Kind, and from those of the gateway's native front end (the edge)."""

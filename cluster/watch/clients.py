@@ -57,6 +57,8 @@ STREAMS_MAX = 1_000_000
 STEP_WORK = 32
 WORK_BYTES: Final = 8 << 10
 """The number of bytes sent that add 1 to `WatchClients.work`, as handling one watcher does."""
+WORK_RESPONSES: Final = 4
+"""The number of a parcel's responses to one watcher that add 1 to `WatchClients.work`."""
 WAIT_TICKS = 2
 """How many ticks a client's tasks wait for the client to read, before the watcher is stalled."""
 PATIENCE_TICKS = 20
@@ -480,9 +482,9 @@ class WatchClients:
         return True
 
     def send_parcel(self, watcher: Watcher, parcel: Parcel) -> bool:
-        """Send all events of a parcel in one response. Returns False if the stream is not ready.
+        """Send all events of a parcel at once. Returns False if the stream is not ready.
 
-        A gateway gets a single copy of the response for all its watchers of that parcel.
+        A native client gets one response. A gateway gets a single copy of `parcel.responses` for all its watchers.
         """
         stream = watcher.stream
         resumes_at = parcel.changes[-1].revision + 1
@@ -493,7 +495,7 @@ class WatchClients:
         watcher.resumes_at = resumes_at
         stream.client.waiting_since = NEVER
         stream.sent_bytes += parcel.size
-        self.work += self._sender.put_shared(watcher, parcel) // WORK_BYTES
+        self.work += self._sender.put_shared(watcher, parcel) // WORK_BYTES + len(parcel.responses) // WORK_RESPONSES
         return True
 
     def send_final(self, watcher: Watcher, notification: Response) -> None:

@@ -21,6 +21,10 @@ A task costs several times as much as sending one response. So a bundle of one w
 its new changes directly, up to DIRECT_WORK in a turn of the event loop. Large parcels get half of that, and only while
 no client has a task. A small event therefore does not wait for a step of each busy client.
 
+A gateway's watcher *keeps up* while it is synced, or has fallen behind by at most BACKLOG_REVISIONS. As from etcd, it
+then gets a separate response for each revision, unless its range is overloaded (cluster/watch/response_rates.py). All
+other watchers get a parcel in as few responses as possible.
+
 Queued parcels count against the memory budget. A bundle without room leaves its scan, and its watchers catch up when
 their client has worked off its tasks. So a client that doesn't read, or that has more watchers than its share of the
 time can serve, costs the others nothing.
@@ -35,18 +39,35 @@ from cluster.config.identity import Node
 from cluster.ipc.message_types import RevisionPart
 from cluster.runtime.metrics import WatchMetrics
 from cluster.watch.broadcast import Groups, ParsedChange, WatchSpec
-from cluster.watch.clients import WORK_BYTES, WatchClients
+from cluster.watch.clients import WORK_BYTES, WORK_RESPONSES, WatchClients
 from cluster.watch.encoding import encode_response, encode_responses, parse_changes
 from cluster.watch.large_revisions import LargeRevisions, affects
 from cluster.watch.range_index import Interval
+from cluster.watch.response_rates import ResponseRates
 from cluster.watch.ring import Ring
-from cluster.watch.streams import Bundle, Client, Parcel, Response, Scan, Stream, Task, Watcher, WatcherState
+from cluster.watch.streams import (
+    Bundle,
+    Client,
+    Parcel,
+    Response,
+    Scan,
+    Stream,
+    Task,
+    Watcher,
+    WatcherState,
+    by_revision,
+)
 from kvorum import etcd_pb2 as pb
 from storage.failpoint import hit
 from storage.keyspace import Change
 from storage.mvcc.range_tombstones import RangeTombstone
 from storage.sizes.memory import SIZES
 
+BACKLOG_REVISIONS = 128
+"""The most revisions that a watcher which has fallen behind still gets in separate responses.
+
+It is the number of responses that etcd buffers for a stream.
+"""
 BUNDLE_BYTES = 1 << 20
 """The bytes of queued changes above which a bundle accepts no further parcel, so one parcel can exceed it.
 
@@ -56,10 +77,10 @@ DIRECT_WORK = 1024
 """The limit for the work of sending responses directly, without tasks, in one turn.
 
 A response counts 1 on the stream of a gateway's client, where watchers can share it, and otherwise 4. Every WORK_BYTES
-bytes of its size add 1.
+bytes of its size add 1, and so do every WORK_RESPONSES responses of one parcel.
 """
 JOINED_BYTES = 64 << 10
-"""The size up to which a bundle's waiting parcels are joined, so that a busy process sends fewer responses."""
+"""The size up to which a bundle's waiting parcels are joined, so that a busy process runs fewer tasks."""
 
 
 class Delivery:
@@ -90,6 +111,7 @@ class Delivery:
         self.synced = Scan(0)  # its position is `head`
         self.ring = Ring(SIZES.event_ring)
         self.large = LargeRevisions()
+        self._rates = ResponseRates()
         self.direct_work = 0  # in this turn
         self.fan_out = 0  # the bundles that the last delivery matched, minus its changes
         self.events = 0  # sent since the last reset
@@ -245,14 +267,20 @@ class Delivery:
         is_idle = not self.clients.with_tasks
         # Build one parcel for each spec of a range, and give it to every bundle with that spec.
         for interval, matching in by_interval.items():
-            parcels: dict[WatchSpec, Parcel] = {}
-            joined: dict[Parcel, Parcel] = {}
+            merged: dict[WatchSpec, Parcel] = {}
+            separate: dict[WatchSpec, Parcel] = {}
+            joined: dict[tuple[Parcel, Parcel], Parcel] = {}
             bundles = list(interval.values)
+            separates = self._separates(scan, interval, matching)
             for bundle in bundles:
                 spec = bundle.spec
+                is_separate = separates and (scan.is_synced or self._was_synced(bundle))
+                parcels = separate if is_separate else merged
                 parcel = parcels.get(spec)
                 if parcel is None:
                     parcel = parcels[spec] = _parcel(spec, matching, scan.position + 1, covered, header)
+                    if is_separate:
+                        parcel.header_of = self._header_of
                     if tombstones:
                         parcel.large = [tombstone.main for tombstone in tombstones if affects(tombstone, spec)]
                 if not (parcel.changes or parcel.large):
@@ -263,6 +291,29 @@ class Delivery:
             matched += len(bundles)
         scan.position = covered
         return matched
+
+    def _separates(self, scan: Scan, interval: Interval[Bundle], changes: list[ParsedChange]) -> bool:
+        """Whether the range's watchers that keep up get a response for each revision of `changes`.
+
+        It also counts these responses towards the range's rate.
+        """
+        watchers = 0
+        for bundle in interval.values:
+            if bundle.client.number and (scan.is_synced or self._was_synced(bundle)):
+                watchers += len(bundle.watchers)
+        if not watchers:
+            return scan.is_synced
+        revisions = len({change.revision for change in changes})
+        if revisions > BACKLOG_REVISIONS and not scan.is_synced:
+            return False
+        return self._rates.admit(interval, watchers, revisions, self.clients.now)
+
+    def _was_synced(self, bundle: Bundle) -> bool:
+        """Whether a bundle that catches up has a watcher that has fallen behind, rather than started in the past."""
+        return not self.clients.current.keys().isdisjoint(bundle.watchers)
+
+    def _header_of(self, revision: int) -> bytes:
+        return self.node.header(revision, self.term)
 
     def _send_directly(self, bundle: Bundle, parcel: Parcel, is_idle: bool) -> bool:
         """Try to send the parcel to the bundle's only watcher without a task. Returns False if it must be queued.
@@ -279,20 +330,20 @@ class Delivery:
             return False
         (watcher,) = bundle.watchers
         stream = watcher.stream
-        response_work = 1 if stream.accepts_shared else 4
+        response_work = 1 + len(parcel.responses) // WORK_RESPONSES if stream.accepts_shared else 4
         self.direct_work += response_work + parcel.size // WORK_BYTES
         return not stream.closed and self._is_whole(watcher, parcel) and self._send_whole(watcher, parcel)
 
     def _queue(
-        self, bundle: Bundle, parcel: Parcel, sharers: int, is_synced: bool, joined: dict[Parcel, Parcel]
+        self, bundle: Bundle, parcel: Parcel, sharers: int, is_synced: bool, joined: dict[tuple[Parcel, Parcel], Parcel]
     ) -> None:
         """Queue a task that sends the parcel to a bundle, or add the parcel to the bundle's last task if possible.
 
         If the bundle or its client has too much queued already, the parcel is dropped instead: the bundle leaves its
         scan, and its watchers catch up later.
 
-        `sharers` is the number of bundles that share the parcel's memory. `joined` caches the result of joining each
-        earlier parcel with this one.
+        `sharers` is the number of bundles that share the parcel's memory. `joined` caches the result of joining an
+        earlier parcel with a new one.
         """
         client = bundle.client
         held_bytes = parcel.size // sharers
@@ -309,9 +360,9 @@ class Delivery:
             task.first = parcel.first if is_synced else 0
             self.clients.add_task(client, task, parcel.size, held_bytes)
         else:
-            combined = joined.get(earlier)
+            combined = joined.get((earlier, parcel))
             if combined is None:
-                combined = joined[earlier] = earlier.joined(parcel)
+                combined = joined[earlier, parcel] = earlier.joined(parcel)
             task.parcel = combined
             task.action = self._sender(combined)
             self.clients.charge(client, task, parcel.size, held_bytes)
@@ -344,10 +395,11 @@ class Delivery:
         return self._send_whole(watcher, parcel) or self._on_parcel_refused(watcher, parcel)
 
     def _is_whole(self, watcher: Watcher, parcel: Parcel) -> bool:
-        """Whether the watcher gets the whole parcel in one response."""
+        """Whether the watcher gets the whole parcel at once."""
         if parcel.large or watcher.next > parcel.changes[0].revision or parcel.size > self.response_bytes_max:
             return False
-        return len(parcel.events) <= self.response_bytes_max
+        size = parcel.responses_bytes if watcher.stream.accepts_shared else len(parcel.events)
+        return size <= self.response_bytes_max
 
     def _send_whole(self, watcher: Watcher, parcel: Parcel) -> bool:
         if not self.clients.send_parcel(watcher, parcel):
@@ -373,21 +425,29 @@ class Delivery:
         matching, covered, large = self._lacking(watcher, parcel)
         if matching and not self.clients.is_ready(watcher.stream):
             return self._on_parcel_refused(watcher, parcel)
-        for messages, last in self.encode(watcher, matching, covered, parcel.header):
-            if messages:
-                if not self.clients.send(watcher, messages, min(last, matching[-1].revision) + 1):
-                    return self._on_parcel_refused(watcher, parcel)
-                self._count(watcher, sum([watcher.next <= change.revision <= last for change in matching]))
-            watcher.next = max(watcher.next, last + 1)
+        for header, changes in _runs(watcher, parcel, matching):
+            self.clients.work += 1
+            if not self._send_changes(watcher, changes, header):
+                return self._on_parcel_refused(watcher, parcel)
+        watcher.next = max(watcher.next, covered + 1)
         if large:
             self.clients.set_state(watcher, WatcherState.AWAITING_REVISION)
             self.large.waiting[watcher] = large
         return True
 
-    def encode(
-        self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes
+    def _send_changes(self, watcher: Watcher, changes: list[ParsedChange], header: bytes) -> bool:
+        """Send the watcher its next changes in few responses. Returns False if its stream refuses one."""
+        for messages, last in self._encode(watcher, changes, header):
+            if not self.clients.send(watcher, messages, last + 1):
+                return False
+            self._count(watcher, sum([watcher.next <= change.revision <= last for change in changes]))
+            watcher.next = last + 1
+        return True
+
+    def _encode(
+        self, watcher: Watcher, changes: Sequence[ParsedChange], header: bytes
     ) -> Iterable[tuple[list[Response], int]]:
-        return encode_responses(watcher, changes, covered, header, self.response_bytes_max)
+        return encode_responses(watcher, changes, header, self.response_bytes_max)
 
     def _on_parcel_refused(self, watcher: Watcher, parcel: Parcel) -> bool:
         """Handle a parcel that the watcher's stream cannot take now: let the task wait, or stall the watcher.
@@ -412,9 +472,10 @@ class Delivery:
             matching, covered, _ = self._lacking(watcher, parcel)
             if matching:
                 clients.move_resumption(watcher, matching[-1].revision + 1)
-            for messages, _ in self.encode(watcher, matching, covered, parcel.header):
-                for message in messages:
-                    clients.defer(stream, message)
+            for header, changes in _runs(watcher, parcel, matching):
+                for messages, _ in self._encode(watcher, changes, header):
+                    for message in messages:
+                        clients.defer(stream, message)
             self._count(watcher, len(matching))
             watcher.next = covered + 1
         return True
@@ -491,7 +552,8 @@ class Delivery:
         Returns False if the task must try again later.
         """
         ready = self.large.ready[watcher]
-        responses = ready.responses(self.node.header(self.head, self.term), self.response_bytes_max)
+        header = self._header_of(ready.revision if watcher.stream.accepts_shared else self.head)
+        responses = ready.responses(header, self.response_bytes_max)
         if responses and not self.clients.send(watcher, responses, ready.revision + 1):
             # The next large revision is fetched only after this task, so it must not wait if others need one.
             return self._on_refused(watcher, may_wait=not self.large.waiting)
@@ -587,6 +649,14 @@ def _parcel(spec: WatchSpec, changes: list[ParsedChange], first: int, covered: i
     for change in wanted:
         size += len(change.event) + len(change.prev)
     return Parcel(wanted, size, first, covered, header, spec.prev_kv)
+
+
+def _runs(watcher: Watcher, parcel: Parcel, changes: list[ParsedChange]) -> list[tuple[bytes, list[ParsedChange]]]:
+    """Split some of a parcel's changes into the runs that may share a response to the watcher, each with its header."""
+    header_of = parcel.header_of
+    if header_of is not None and watcher.stream.accepts_shared:
+        return [(header_of(run[0].revision), run) for run in by_revision(changes)]
+    return [(parcel.header, changes)] if changes else []
 
 
 def _in_any(interval: Interval[Bundle], tombstones: Sequence[RangeTombstone]) -> bool:

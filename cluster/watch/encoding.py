@@ -13,7 +13,7 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.ipc.shared_records import BOOKMARK, BOOKMARK_HEAD, SHARED_HEAD
+from cluster.ipc.shared_records import BOOKMARK, BOOKMARK_HEAD, SEPARATE, SHARED_HEAD
 from cluster.watch.broadcast import ParsedChange, event_field
 from cluster.watch.streams import Response, Watcher
 from kvorum import etcd_pb2 as pb
@@ -49,12 +49,11 @@ def parse_changes(changes: Sequence[Change], tombstones: list[RangeTombstone] | 
 
 
 def encode_responses(
-    watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes, bytes_max: int
+    watcher: Watcher, changes: Sequence[ParsedChange], header: bytes, bytes_max: int
 ) -> Iterator[tuple[list[Response], int]]:
     """Encode the changes as responses of about `bytes_max`, split between revisions.
 
-    Yields pairs of the responses that must be sent together, and the last revision that they cover. For the last pair
-    that is `covered`, the revision up to which `changes` is complete.
+    Yields pairs of the responses that must be sent together, and their last revision.
     """
     events: list[bytes] = []
     size = 0
@@ -77,7 +76,8 @@ def encode_responses(
             events += of_revision
             size += weight
         last = revision
-    yield ([encode_response(header, watcher.id, events)] if events else []), covered
+    if events:
+        yield [encode_response(header, watcher.id, events)], last
 
 
 def _fragments(watcher: Watcher, events: list[bytes], header: bytes, bytes_max: int) -> list[Response]:
@@ -120,8 +120,14 @@ def bookmark_record(watcher: Watcher, response: Response) -> bytes:
     return wire.join(Method.WATCH, BOOKMARK, 0, watcher.stream.id, [BOOKMARK_HEAD.pack(watcher.id), *response])
 
 
-def shared_record(watchers: Sequence[Watcher], header: bytes, events: Sequence[bytes]) -> bytes:
-    """One record that delivers `events` to all of `watchers`."""
+def shared_records(watchers: Sequence[Watcher], responses: Sequence[tuple[bytes, bytes]], *, separate: bool) -> bytes:
+    """A record for each of `responses` (a header and events), which delivers it to all of `watchers`.
+
+    Unless they are `separate`, the gateway may merge them with their neighbours.
+    """
     ids = struct.pack(f"<{'Qq' * len(watchers)}", *(n for watcher in watchers for n in (watcher.stream.id, watcher.id)))
-    payload = b"".join([SHARED_HEAD.pack(len(watchers)), ids, header, *events])
-    return wire.encode(Method.WATCH, Kind.STREAM_SHARE, 0, 0, payload)
+    head = SHARED_HEAD.pack(len(watchers)) + ids
+    status = SEPARATE if separate else 0
+    return b"".join(
+        [wire.join(Method.WATCH, Kind.STREAM_SHARE, status, 0, [head, header, events]) for header, events in responses]
+    )

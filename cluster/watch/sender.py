@@ -16,7 +16,7 @@ from cluster.serving import outbox
 from cluster.serving.budget import Budget
 from cluster.serving.connection import OpenRecord
 from cluster.serving.outbox import Outbox
-from cluster.watch.encoding import bookmark_record, encode_response, shared_record
+from cluster.watch.encoding import bookmark_record, encode_response, shared_records
 from cluster.watch.streams import Client, Parcel, Response, Stream, WatchConnection, Watcher
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -33,7 +33,7 @@ _MESSAGE: Final = int(Kind.STREAM_MESSAGE)
 
 
 class _SharedRecord(OpenRecord):
-    """A record that sends the same events (a parcel) to several watchers of a gateway.
+    """The records that send the same events (a parcel) to several watchers of a gateway, one for each response.
 
     Further watchers can be added until it is encoded, which removes it from `open_records`.
     """
@@ -52,16 +52,16 @@ class _SharedRecord(OpenRecord):
 
     def encode(self) -> bytes:
         self._open_records.pop(self._key, None)
-        record = self._events_record()
+        record = self._events_records()
         return b"".join([*self.withdrawals, record]) if self.withdrawals else record
 
-    def _events_record(self) -> bytes:
+    def _events_records(self) -> bytes:
         parcel = self._key[1]
         watcher = self.watchers[0]
         if len(self.watchers) > 1:
-            return shared_record(self.watchers, parcel.header, [parcel.events])
-        response = encode_response(parcel.header, watcher.id, [parcel.events])
-        return wire.join(_WATCH, _MESSAGE, 0, watcher.stream.id, response)
+            return shared_records(self.watchers, parcel.responses, separate=parcel.header_of is not None)
+        responses = [encode_response(header, watcher.id, [events]) for header, events in parcel.responses]
+        return b"".join([wire.join(_WATCH, _MESSAGE, 0, watcher.stream.id, response) for response in responses])
 
 
 class Sender:
@@ -123,13 +123,14 @@ class Sender:
         """
         stream = watcher.stream
         connection = stream.connection
-        size = _TARGET_BYTES + parcel.size // COPIES_PER_BYTE
+        count = len(parcel.responses)
+        size = count * _TARGET_BYTES + parcel.size // COPIES_PER_BYTE
         record = self._shared.get((connection, parcel))
         if record is None or record.number < stream.last_record:  # it must not overtake another record of the stream
             self._number += 1
             record = self._shared[connection, parcel] = _SharedRecord(self._number, (connection, parcel), self._shared)
             connection.records.append(record)
-            size += len(parcel.header) + len(parcel.events)
+            size += count * len(parcel.header) + parcel.responses_bytes
         stream.last_record = record.number
         record.watchers.append(watcher)
         if watcher.has_bookmark:

@@ -175,10 +175,23 @@ class Scan:
 class Parcel:
     """The changes of one WatchSpec in the revisions from `first` to `covered`, shared by all bundles of that spec.
 
-    `large` lists the revisions in that span whose changes must be fetched separately.
+    `large` lists the revisions in that span whose changes must be fetched separately. With `header_of`, which encodes
+    the header for a revision, a gateway's watchers get a separate response for each revision.
     """
 
-    __slots__ = ("_events", "changes", "covered", "first", "header", "large", "prev_kv", "size")
+    __slots__ = (
+        "_events",
+        "_responses",
+        "_responses_bytes",
+        "changes",
+        "covered",
+        "first",
+        "header",
+        "header_of",
+        "large",
+        "prev_kv",
+        "size",
+    )
 
     def __init__(
         self, changes: list[ParsedChange], size: int, first: int, covered: int, header: bytes, prev_kv: bool
@@ -188,9 +201,12 @@ class Parcel:
         self.first = first
         self.covered = covered
         self.header = header
+        self.header_of: Callable[[int], bytes] | None = None
         self.prev_kv = prev_kv
         self.large: list[int] = []
         self._events = b""
+        self._responses: list[tuple[bytes, bytes]] = []
+        self._responses_bytes = 0
 
     @property
     def events(self) -> bytes:
@@ -199,11 +215,51 @@ class Parcel:
             self._events = b"".join([event_field(change, self.prev_kv) for change in self.changes])
         return self._events
 
+    @property
+    def responses(self) -> list[tuple[bytes, bytes]]:
+        """The header and the encoded events of each response that a gateway's watcher gets."""
+        if not self._responses:
+            self._encode_responses()
+        return self._responses
+
+    @property
+    def responses_bytes(self) -> int:
+        """The size of all events in `responses`."""
+        if not self._responses:
+            self._encode_responses()
+        return self._responses_bytes
+
+    def _encode_responses(self) -> None:
+        header_of = self.header_of
+        if header_of is None:
+            self._responses.append((self.header, self.events))
+            self._responses_bytes = len(self.events)
+            return
+        for changes in by_revision(self.changes):
+            events = b"".join([event_field(change, self.prev_kv) for change in changes])
+            self._responses.append((header_of(changes[0].revision), events))
+            self._responses_bytes += len(events)
+
     def joined(self, later: Parcel) -> Parcel:
         """This parcel and the next one of its spec, as one. Neither has large revisions."""
         changes = self.changes + later.changes
         size = self.size + later.size
-        return Parcel(changes, size, self.first, later.covered, later.header, self.prev_kv)
+        joined = Parcel(changes, size, self.first, later.covered, later.header, self.prev_kv)
+        if self.header_of is not None:
+            joined.header_of = later.header_of
+        return joined
+
+
+def by_revision(changes: list[ParsedChange]) -> list[list[ParsedChange]]:
+    """Split changes that are in revision order into a list for each revision."""
+    groups: list[list[ParsedChange]] = []
+    revision = NEVER
+    for change in changes:
+        if change.revision != revision:
+            revision = change.revision
+            groups.append([])
+        groups[-1].append(change)
+    return groups
 
 
 class Task:

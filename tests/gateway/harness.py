@@ -37,6 +37,7 @@ class Front:
     def __init__(self) -> None:
         self.batches: deque[Batch] = deque()
         self.said: dict[int, list[Said]] = {}
+        self.fan_out_writes = 0
         self.failed: list[int] = []
         self.versions: list[tuple[str, list[int]]] = []
         self.methods: dict[int, list[int]] = {}
@@ -57,7 +58,8 @@ class Front:
             self.said.setdefault(record.id, []).append(Said(record.kind, record.status, record.payload))
         return 0
 
-    def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int:
+    def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int], more: bool) -> int:
+        self.fan_out_writes += not more
         at = 0
         for id, end in zip(calls, ends, strict=True):
             self.said.setdefault(id, []).append(Said(edge.SEND, 0, payload + suffixes[at:end]))

@@ -14,7 +14,7 @@ from cluster.ipc.message_types import Tick
 from cluster.ipc.shared_records import ACCEPTS_SHARED
 from cluster.scheduler import Scheduler
 from cluster.serving.budget import Budget
-from cluster.watch.encoding import shared_record
+from cluster.watch.encoding import shared_records
 from cluster.watch.streams import Client, Stream, WatchConnection, Watcher
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
@@ -54,7 +54,7 @@ def test_one_message_for_many_streams_has_each_ones_watch_id(world: World) -> No
     assert {record.payload for record in world.link.watch} == {ACCEPTS_SHARED}
     header = pb.WatchResponse(header=pb.ResponseHeader(revision=9)).SerializeToString()
     event = pb.WatchResponse(events=[pb.Event(kv=pb.KeyValue(key=b"k", value=b"v"))]).SerializeToString()
-    world.arrives(WatchFrame(shared_record(watchers, header, [event])))
+    world.arrives(WatchFrame(shared_records(watchers, [(header, event)], separate=False)))
     told = {id: pb.WatchResponse.FromString(said.payload) for id, (said,) in world.front.said.items()}
     assert {id: one.watch_id for id, one in told.items()} == {CALL: 0, CALL + 2: 7, CALL + 4: -1}
     assert all(one.header.revision == 9 and one.events[0].kv.value == b"v" for one in told.values())
@@ -73,7 +73,7 @@ def test_waiting_events_of_the_same_watchers_are_joined_in_order(
         event = pb.WatchResponse(events=[pb.Event(kv=pb.KeyValue(key=b"k", mod_revision=revision))]).SerializeToString()
         some = rng.choice([watchers, watchers, watchers, watchers[1:], watchers[:1]])
         if len(some) > 1:
-            frame += shared_record(some, header, [event])
+            frame += shared_records(some, [(header, event)], separate=False)
         else:
             frame += wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, CALL, header + event)
         for one in some:
@@ -85,6 +85,28 @@ def test_waiting_events_of_the_same_watchers_are_joined_in_order(
         assert all(each.header.revision == each.events[-1].kv.mod_revision for each in responses)
         assert {each.watch_id for each in responses} == {one.id}
         assert max(len(each.events) for each in responses) in {0: [1], 30: [3], 1 << 20: range(4, 300)}[joined_bytes]
+
+
+def test_separate_responses_share_a_write_and_are_never_merged(world: World) -> None:
+    rng, client = random.Random(1), watch_client()
+    watchers = [Watcher(Stream(client, CALL + 2 * at), at, pb.WatchCreateRequest(key=b"k"), 1) for at in range(3)]
+    frame, expected, was_separate = b"", list[list[int]](), True
+    for revision in range(1, 100):
+        header = pb.WatchResponse(header=pb.ResponseHeader(revision=revision)).SerializeToString()
+        event = pb.WatchResponse(events=[pb.Event(kv=pb.KeyValue(key=b"k", mod_revision=revision))]).SerializeToString()
+        is_separate = rng.random() < 0.5
+        frame += shared_records(watchers, [(header, event)], separate=is_separate)
+        if is_separate or was_separate:
+            expected.append([])
+        expected[-1].append(revision)
+        was_separate = is_separate
+    world.arrives(WatchFrame(frame))
+    assert world.front.fan_out_writes == 1
+    for one in watchers:
+        responses = [pb.WatchResponse.FromString(said.payload) for said in world.front.said[one.stream.id]]
+        assert [[event.kv.mod_revision for event in each.events] for each in responses] == expected
+        assert [each.header.revision for each in responses] == [revisions[-1] for revisions in expected]
+        assert {each.watch_id for each in responses} == {one.id}
 
 
 def test_a_watch_whose_reader_is_slow_is_paused(world: World) -> None:

@@ -7,7 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from cluster.ipc.message_types import Tick
-from cluster.ipc.shared_records import ACCEPTS_SHARED, BOOKMARK, BOOKMARK_HEAD, SHARED_HEAD
+from cluster.ipc.shared_records import ACCEPTS_SHARED, BOOKMARK, BOOKMARK_HEAD, SEPARATE, SHARED_HEAD
 from cluster.ipc.transport import ClientFrame
 from cluster.scheduler import TURN_SECONDS
 from cluster.watch.streams import WatcherState
@@ -26,7 +26,8 @@ PROBE_STREAM = 9
 @dataclass
 class Watch:
     """`next`: the first revision that it has not received; 0 until it is created. `resumes_at`: the lowest revision at
-    which one of etcd's libraries would resume it. `bookmark`: the revision of the gateway's bookmark, or 0."""
+    which one of etcd's libraries would resume it. `bookmark`: the revision of the gateway's bookmark, or 0.
+    `received`: its responses with events, each as the revision of its header and its events."""
 
     request: pb.WatchCreateRequest
     next: int = 0
@@ -34,6 +35,7 @@ class Watch:
     bookmark: int = 0
     is_canceled: bool = False
     fragments: list[pb.Event] = field(default_factory=list)
+    received: list[tuple[int, list[pb.Event]]] = field(default_factory=list)
 
     def wants(self, event: pb.Event) -> bool:
         key, end = self.request.key, self.request.range_end
@@ -148,6 +150,7 @@ class Crowd(World):
                 self._receive_bookmark((identity, record.id), record.payload)
             elif record.kind == Kind.STREAM_SHARE:
                 self.seen["shared records"] += 1
+                self.seen["mergeable records"] += record.status != SEPARATE
                 end = SHARED_HEAD.size + 16 * SHARED_HEAD.unpack_from(record.payload)[0]
                 response = pb.WatchResponse.FromString(record.payload[end:])
                 for id, response.watch_id in struct.iter_unpack("<Qq", record.payload[SHARED_HEAD.size : end]):
@@ -204,6 +207,7 @@ class Crowd(World):
             watch.fragments += response.events
         elif response.events:
             events, watch.fragments = [*watch.fragments, *response.events], []
+            watch.received.append((revision, events))
             self._advance(watch, events[-1].kv.mod_revision, events)
         else:
             is_unrequested = place[0] == GATEWAY and not watch.request.progress_notify

@@ -90,6 +90,7 @@ class World:
         self.not_read: set[bytes] = set()
         self.step_seconds = 0.0  # what each step costs
         self._worked = 0.0
+        self.now = 0.0
         self.keyspace = Keyspace(MemoryEngine())
         self.to_watch: deque[object] = deque()
         self.to_apply: deque[Message] = deque()
@@ -119,6 +120,7 @@ class World:
             progress_ticks=self.progress_ticks,
             election_ticks=self.election_ticks,
             work_clock=self.work_clock,
+            clock=lambda: self.now,
         )
         self.to_watch.append(Tick())
 

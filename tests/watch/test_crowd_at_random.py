@@ -39,6 +39,8 @@ LIMITS = {
     "cluster.watch.delivery.BUNDLE_BYTES": (300, 1 << 20),
     "cluster.watch.delivery.DIRECT_WORK": (0, 5, 1024),
     "cluster.watch.delivery.JOINED_BYTES": (50, 1 << 20),
+    "cluster.watch.response_rates.BURST_RESPONSES": (0, 10_000),
+    "cluster.watch.response_rates.BURST_REVISIONS": (0, 16),
     "cluster.watch.streams.BUFFERS_BYTES": (300, 16 << 20),
     "storage.sizes.memory.SIZES.event_ring": (0, 500, 1 << 20),
     "cluster.watch.watchd.BUNDLES_PER_TURN": (1, 200),
@@ -208,7 +210,7 @@ def test_every_watcher_gets_each_change_once(first: int, monkeypatch: pytest.Mon
         seen += run(seed, monkeypatch)
     rare = ["shared records", "fragments", "compacted", "requested progress", "periodic progress", "dropped batches"]
     rare += ["covered streams", "streams left out", "disconnected", *THRESHOLDS]
-    rare += ["rescued", "bookmarks", "withdrawn bookmarks"]
+    rare += ["mergeable records", "rescued", "bookmarks", "withdrawn bookmarks"]
     assert seen["served streams"] > seen["streams"] / 2
     assert [name for name in [*rare, *[name for _, name in COUNTED]] if seen[name] < 3] == []
 

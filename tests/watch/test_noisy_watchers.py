@@ -7,7 +7,7 @@ import pytest
 from cluster.apply import watch_feed
 from cluster.ipc.message_types import ROW_BYTES, History, HistoryRequest
 from cluster.serving import budget, intake, outbox
-from cluster.watch import catch_up, clients
+from cluster.watch import catch_up, clients, response_rates
 from cluster.watch.range_index import RangeIndex
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -126,7 +126,11 @@ def test_small_event_does_not_wait_for_a_step_of_each_busy_client(crowd: Crowd, 
         assert not crowd.missing(polite)
 
 
-def test_changes_that_wait_for_a_busy_process_share_a_response(crowd: Crowd, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_overloaded", [False, True])
+def test_changes_that_wait_for_a_busy_process_share_a_task(
+    crowd: Crowd, is_overloaded: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(response_rates.ResponseRates, "admit", lambda *_: not is_overloaded)
     monkeypatch.setattr("cluster.watch.delivery.DIRECT_WORK", 10)
     watches = [crowd.create(crowd.open(client + 1), key=b"hot") for client in range(100)]
     crowd.run()
@@ -138,7 +142,8 @@ def test_changes_that_wait_for_a_busy_process_share_a_response(crowd: Crowd, mon
         work += crowd.turn()
     work += sum(crowd.run())
     assert {watch.next for watch in watches} == {52}
-    assert work < 10 * 100
+    assert any(len(watch.received) < 50 for watch in watches) == is_overloaded
+    assert work < 10 * 100 + (0 if is_overloaded else 50 * 100 // clients.WORK_RESPONSES)
 
 
 # ---- catching up

@@ -375,7 +375,7 @@ int64_t edge_deliver(struct edge *e, const uint8_t *batch, size_t size) {
 }
 
 int64_t edge_fan_out(struct edge *e, const uint8_t *payload, size_t size, const uint64_t *calls, const uint32_t *ends,
-                     size_t count, const uint8_t *suffixes, size_t suffixes_size) {
+                     size_t count, const uint8_t *suffixes, size_t suffixes_size, int more) {
     uint32_t from = 0;
     bool wrong = size > INT32_MAX;
     for (size_t i = 0; i < count && !wrong; from = ends[i++])
@@ -399,7 +399,7 @@ int64_t edge_fan_out(struct edge *e, const uint8_t *payload, size_t size, const 
         edge_answer_message(c, NULL, 0, shared, suffixes + from, (uint8_t)(ends[i] - from));
     }
     edge_shared_let(e, shared);
-    finish_answers(e);
+    if (!more) finish_answers(e);
     return found;
 }
 

@@ -282,9 +282,10 @@ int64_t edge_deliver(struct edge *e, const uint8_t *batch, size_t size);
 
 /* Send one message to each of `count` streams: the payload, then the stream's own suffix, suffixes[ends[i-1] :
  * ends[i]], of at most EDGE_SUFFIX_MAX bytes. The payload is copied once. Returns how many streams were found, or -1
- * with EINVAL or ENOMEM. */
+ * with EINVAL or ENOMEM. With `more` the message is only queued, and shares its write with that of the next call, which
+ * the caller must make at once. */
 int64_t edge_fan_out(struct edge *e, const uint8_t *payload, size_t size, const uint64_t *calls, const uint32_t *ends,
-                     size_t count, const uint8_t *suffixes, size_t suffixes_size);
+                     size_t count, const uint8_t *suffixes, size_t suffixes_size, int more);
 
 /* Answer all calls of these methods that have no answer with an error, when the process that would answer them has
  * ended: those that went into `calls`, and those with one message that were events. Other streams are left to the caller.

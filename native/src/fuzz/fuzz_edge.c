@@ -98,7 +98,7 @@ static void answer_event(struct edge *e, const struct edge_event *event, const u
         answer(e, EDGE_HEADERS, 0, call, NULL, 0);
         break;
     case EDGE_MESSAGE:
-        if (event->method == 7) CHECK(edge_fan_out(e, payload, length, &call, &end, 1, payload, end) >= 0);
+        if (event->method == 7) CHECK(edge_fan_out(e, payload, length, &call, &end, 1, payload, end, 0) >= 0);
         else answer(e, EDGE_SEND, 0, call, payload, length);
         if (event->method == 5) answer(e, EDGE_GRANT, 0, call, NULL, 0);
         break;
