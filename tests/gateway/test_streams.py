@@ -170,10 +170,10 @@ def test_an_answer_may_be_larger_than_a_batch(world: World) -> None:
     for _ in range(5):
         world.arrives(Tick())
     (status,) = world.link.apply
-    told = wire.encode(Method.STATUS, Kind.REPLY, 0, status.id, pb.StatusResponse(leader=0).SerializeToString())
-    assert world.gateway.dispatcher.leader.known
+    response = pb.StatusResponse(cluster_version="3.7.0")
+    told = wire.encode(Method.STATUS, Kind.REPLY, 0, status.id, response.SerializeToString())
     world.arrives(ResponseFrame(wire.encode(Method.RANGE, Kind.REPLY, 0, CALL, large) + told))
-    assert not world.gateway.dispatcher.leader.known
+    assert world.gateway.dispatcher.cluster_version == "3.7.0"
     id = world.gateway.dispatcher.internal.watch(pb.WatchRequest(), lambda _, payload: heard.append(len(payload)), b"")
     heard: list[int] = []
     world.arrives(WatchFrame(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, id, large)))
