@@ -10,8 +10,8 @@ No session starts before a restarted process has recovered (cluster/apply/reads/
 have an older revision and older permissions than the watchers have seen. Nor is there a session while the member waits
 for authentication to be enabled (cluster/apply/auth/root_password.py).
 
-If auth is enabled, the watch process receives the users and roles as the first message of a session, and again whenever
-they change. These messages are numbered like changes, so a lost one is detected.
+If auth is enabled, the watch process receives the users and roles as the first message of a session, and then each
+change of them. These messages are numbered like changes, so a lost one is detected.
 
 A deletion of very many keys is one change (storage/mvcc/range_tombstones.py). If a watcher needs the individual
 deletions, the watch process requests the revision and receives it in slices.
@@ -85,7 +85,7 @@ class WatchFeed:
         self._recovering = True
         self._deferred: WatchAttach | None = None  # until the recovery has ended
         self._term = 0  # the highest term sent to the watch process
-        self._guarded = False  # the watch process has received users and roles
+        self._rules = auth.Auth()  # the users and roles that the watch process has received in this session
         self._epoch = 0
         self._silent_ticks = 0  # how long the sweep has waited without a report from the watch process
         self._sequence = 0
@@ -141,9 +141,9 @@ class WatchFeed:
         keyspace = self._keyspace
         # Keep the sweep from the new session's changes. A limit that an earlier session has left stays.
         keyspace.sweep_limits.setdefault(_READER, keyspace.revision + 1)
-        self._guarded = keyspace.auth.on
+        self._rules = auth.Auth()
         state = (keyspace.revision, keyspace.compacted, term)
-        self._send(WatchAttached(self._session, *state, self._guarded, self._prev))
+        self._send(WatchAttached(self._session, *state, keyspace.auth.on, self._prev))
         self._send_rules()
 
     def recovered(self, term: int) -> None:
@@ -198,11 +198,11 @@ class WatchFeed:
             self._send_rules()
 
     def _send_rules(self) -> None:
-        """Send the users, roles and permissions, if there is a session and auth is on or has just been disabled."""
-        auth_enabled = self._keyspace.auth.on
-        if self._open and (auth_enabled or self._guarded):
-            self._guarded = auth_enabled
-            rules = auth.packed(self._keyspace.auth)
+        """Send the changed users and roles, if there is a session and auth is on or has just been disabled."""
+        current = self._keyspace.auth
+        if self._open and (current.on or self._rules.on):
+            rules = auth.packed(self._rules, current)
+            self._rules = current
             if self._count(len(rules)):
                 self._send(Rules(self._session, self._sequence, rules))
 

@@ -542,7 +542,7 @@ class Changes:
 
 
 class Rules(NamedTuple):
-    """Users, roles and permissions as of now (storage.state.auth.packed). Rules and Changes share one sequence."""
+    """A change of users and roles (storage.state.auth.packed). Rules and Changes share one sequence."""
 
     session: int
     sequence: int

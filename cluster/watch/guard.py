@@ -3,7 +3,7 @@
     the key of a connection without a token (cluster/ipc/client_keys.py) ──▶ its user
     a stream's token ──Identify──▶ apply ──Identified──▶ its user ─┐
     apply ──Rules, with the first changes and whenever they change─┴▶ refusal: when a watch is created, and for all
-                                                                      watches when the rules have changed
+                                                                      watches when a user may read less
 
 Rules are numbered like changes and come in the same order. So after a revocation, a watcher gets nothing that was
 written afterwards. A new watch needs a valid token. It then lasts as long as its owner has the permission
@@ -26,7 +26,7 @@ from cluster.watch.resumptions import Resumption, Resumptions
 from kvorum import errors
 from storage.state import auth
 from storage.state.auth import Auth
-from storage.state.permissions import Permissions
+from storage.state.permissions import Losses, Permissions
 
 TOKEN_CACHE_TICKS = 10
 """How long a token lookup is cached for new requests."""
@@ -41,15 +41,6 @@ _CODES = {
 
 def _reason(error: errors.KvorumError) -> str:
     return f"rpc error: code = {_CODES[error.code]} desc = {error.text}"
-
-
-def _access(rules: Auth, name: str) -> object:
-    """Everything that decides what a user may read, for comparing two versions of the rules.
-
-    None for an unknown user.
-    """
-    user = rules.users.get(name)
-    return None if user is None else (rules.added.get(name), {role: rules.roles.get(role) for role in user.roles})
 
 
 ANONYMOUS = Owner("", 0)
@@ -114,16 +105,23 @@ class Guard:
             login.retry_at = 0
         self._lookups.clear()
 
-    def set_rules(self, rules: bytes) -> None:
-        """Adopt new rules. Watches that they no longer permit lose the right to resume with an invalid token."""
-        old = self._last_rules
-        new = self._auth = self._last_rules = auth.unpacked(rules)
+    def change_rules(self, change: bytes) -> bool:
+        """Adopt a change of the rules. A session's first change has all users and roles.
+
+        Watches that the rules no longer permit lose the right to resume with an invalid token. Returns whether the
+        running watches must be checked again.
+        """
+        known = Auth() if self._auth is None else self._auth
+        rules = auth.unpacked(known, change)
+        losses = Losses(self._last_rules, rules)
+        self._auth = rules
+        self._last_rules = rules
         self._rules += 1
-        changed = {name for name in old.users if _access(old, name) != _access(new, name)}
-        if changed:
+        if losses.exist:
             self._resumptions.revoke(
-                lambda owner, spec: owner.user in changed and not self._may_read(owner, spec.key, spec.stop)
+                lambda owner, spec: losses.concern(owner.user) and not self._may_read(owner, spec.key, spec.stop)
             )
+        return losses.exist or rules.on != known.on
 
     # ---- tokens
 

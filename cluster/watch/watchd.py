@@ -353,9 +353,9 @@ class Watchd:
         and published to the new topics only. So a user who has lost a permission gets nothing that was written
         afterwards, over streams or broadcasts.
         """
-        self._guard.set_rules(rules)
-        self._publish(self._groups.revoke_topics(self._guard.permits, self._ticks))
-        self._requests.cancel_unauthorized()
+        if self._guard.change_rules(rules):
+            self._publish(self._groups.revoke_topics(self._guard.permits, self._ticks))
+            self._requests.cancel_unauthorized()
         self._requests.retry_waiting()
 
     # ---- broadcasts

@@ -14,6 +14,8 @@ all of a change or none of it, and a lost change is replayed from the log. `Auth
 is replaced only after the batch is written. Errors are raised before anything is written and depend only on the request
 and this state, so all members agree on them.
 
+A change costs only what it changes: consecutive states share the other users and roles (storage.state.persistent_map).
+
     m | auth-secret                       the cluster secret, which authenticates members; not exported to etcd
 
 This module sees only password hashes: cluster/apply/auth/passwords.py hashes before it proposes a request. Pure.
@@ -32,6 +34,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage import row_keys
 from storage.engine.base import Batch, Engine
+from storage.state.persistent_map import PersistentMap
 
 ROOT = "root"
 """The name of the superuser and of its role."""
@@ -45,19 +48,27 @@ _SECRET = b"mauth-secret"
 _SIGNATURE_LENGTH = 32
 _ENABLED = _SETTINGS + b"authEnabled"
 _REVISION = _SETTINGS + b"authRevision"
+_NO_HOLDERS: PersistentMap[bool] = PersistentMap()
 
 
 class Auth(NamedTuple):
     """The auth store. `on` is true if auth is enabled. `revision` increases with each change of users, roles or
-    permissions. `added` has the auth revision that added each user. It is not stored, so it lacks the users who existed
-    when the store was opened."""
+    permissions. `holders` has the users of each role that has any.
+
+    The other fields are not stored, and cover only the changes after auth revision `known_since`, at which the store
+    was opened or auth was last disabled. `added` has the auth revision that added each user, and `password_set` the one
+    that last set the user's password.
+    """
 
     on: bool = False
     revision: int = 1
-    users: Mapping[str, pb.User] = {}
-    roles: Mapping[str, pb.Role] = {}
+    users: PersistentMap[pb.User] = PersistentMap()
+    roles: PersistentMap[pb.Role] = PersistentMap()
     secret: bytes = b""
-    added: Mapping[str, int] = {}
+    holders: PersistentMap[PersistentMap[bool]] = PersistentMap()
+    known_since: int = 1
+    added: PersistentMap[int] = PersistentMap()
+    password_set: PersistentMap[int] = PersistentMap()
 
 
 _Users = dict[str, pb.User | None]
@@ -75,8 +86,20 @@ def stored(engine: Engine) -> Auth:
     """Load the auth state of the last commit from the engine."""
     users = {key[len(_USERS) :].decode(): pb.User.FromString(row) for key, row in engine.scan(_USERS, _USERS_END)}
     roles = {key[len(_ROLES) :].decode(): pb.Role.FromString(row) for key, row in engine.scan(_ROLES, _ROLES_END)}
-    revision = int.from_bytes(engine.get(_REVISION) or b"", "big")
-    return Auth(engine.get(_ENABLED) == b"\x01", max(revision, 1), users, roles, engine.get(_SECRET) or b"")
+    revision = max(int.from_bytes(engine.get(_REVISION) or b"", "big"), 1)
+    holders: dict[str, dict[str, bool]] = {}
+    for name, user in users.items():
+        for role in user.roles:
+            holders.setdefault(role, {})[name] = True
+    return Auth(
+        on=engine.get(_ENABLED) == b"\x01",
+        revision=revision,
+        users=PersistentMap(users),
+        roles=PersistentMap(roles),
+        secret=engine.get(_SECRET) or b"",
+        holders=PersistentMap({role: PersistentMap(names) for role, names in holders.items()}),
+        known_since=revision,
+    )
 
 
 def enabled(auth: Auth, batch: Batch) -> Auth:
@@ -96,25 +119,56 @@ def disabled(auth: Auth, batch: Batch) -> Auth:
     if not auth.on:
         return auth
     batch.put(_ENABLED, b"\x00")
-    return edited(auth._replace(on=False), ({}, {}), batch)
+    return edited(auth._replace(on=False, known_since=auth.revision + 1), ({}, {}), batch)
 
 
 def edited(auth: Auth, changes: _Changes, batch: Batch) -> Auth:
     """Write the changed users and roles with the next auth revision, and return the new state."""
-    users = _written(batch, _USERS, auth.users, changes[0])
-    roles = _written(batch, _ROLES, auth.roles, changes[1])
-    batch.put(_REVISION, (auth.revision + 1).to_bytes(8, "big"))
-    return Auth(auth.on, auth.revision + 1, users, roles, auth.secret, _added(auth, changes[0]))
-
-
-def _added(auth: Auth, changes: _Users) -> Mapping[str, int]:
-    added = dict(auth.added)
-    for name, user in changes.items():
+    users, roles = changes
+    revision = auth.revision + 1
+    _write(batch, _USERS, users)
+    _write(batch, _ROLES, roles)
+    batch.put(_REVISION, revision.to_bytes(8, "big"))
+    added: dict[str, int | None] = {}
+    password_set: dict[str, int | None] = {}
+    for name, user in users.items():
+        earlier = auth.users.get(name)
         if user is None:
-            added.pop(name, None)
-        elif name not in auth.users:
-            added[name] = auth.revision + 1
-    return added
+            added[name] = None
+            password_set[name] = None
+        elif earlier is None:
+            added[name] = revision
+            password_set[name] = revision
+        elif user.password != earlier.password:
+            password_set[name] = revision
+    return auth._replace(
+        revision=revision,
+        users=auth.users.updated(users),
+        roles=auth.roles.updated(roles),
+        holders=_holders(auth, users),
+        added=auth.added.updated(added),
+        password_set=auth.password_set.updated(password_set),
+    )
+
+
+def _holders(auth: Auth, changes: _Users) -> PersistentMap[PersistentMap[bool]]:
+    """The users of each role after these changes."""
+    by_role: dict[str, dict[str, bool | None]] = {}
+    for name, user in changes.items():
+        before = set(auth.users[name].roles if name in auth.users else ())
+        after = set(() if user is None else user.roles)
+        for role in before ^ after:
+            by_role.setdefault(role, {})[name] = True if role in after else None
+    holders = {role: auth.holders.get(role, _NO_HOLDERS).updated(names) for role, names in by_role.items()}
+    return auth.holders.updated({role: users or None for role, users in holders.items()})
+
+
+def keeps_password(auth: Auth, name: str, revision: int) -> bool:
+    """Whether the user `name` is known to have the same password as at auth revision `revision`. Members can disagree
+    about this, so the outcome of a log entry must not depend on it."""
+    if revision >= auth.revision:
+        return True
+    return revision >= auth.known_since and name in auth.users and auth.password_set.get(name, 0) <= revision
 
 
 def is_replaced(auth: Auth, name: str, revision: int) -> bool:
@@ -132,26 +186,51 @@ NOBODY = "\0\0"
 names no user, or its user was deleted and added again after it logged in. No real user can have this name."""
 
 
-def packed(auth: Auth) -> bytes:
-    """Encode the users and roles for the watch process. Each password hash is replaced by the revision that added
-    the user."""
-    users = []
-    for name, user in auth.users.items():
-        added = auth.added.get(name, 0).to_bytes(8, "big")
-        users.append(pb.User(name=user.name, roles=user.roles, password=added))
-    rules = pb.AuthRules(enabled=auth.on, revision=auth.revision, users=users, roles=auth.roles.values())
-    return rules.SerializeToString()
+def describe_change(before: Auth, after: Auth, change: pb.AuthChange) -> None:
+    """Fill the empty message `change` with the difference between two states."""
+    change.enabled = after.on
+    change.revision = after.revision
+    for name in after.users.changed_since(before.users):
+        if name in after.users:
+            change.users.append(after.users[name])
+        else:
+            change.deleted_users.append(name)
+    for name in after.roles.changed_since(before.roles):
+        if name in after.roles:
+            change.roles.append(after.roles[name])
+        else:
+            change.deleted_roles.append(name)
 
 
-def unpacked(data: bytes) -> Auth:
-    rules = pb.AuthRules.FromString(data)
-    users = {user.name.decode(): user for user in rules.users}
-    roles = {role.name.decode(): role for role in rules.roles}
-    added = {}
-    for name, user in users.items():
-        added[name] = int.from_bytes(user.password, "big")
-        user.password = b""
-    return Auth(rules.enabled, rules.revision, users, roles, added=added)
+def packed(before: Auth, after: Auth) -> bytes:
+    """Encode a change of users and roles for the watch process. Each password hash is replaced by the revision that
+    added the user."""
+    change = pb.AuthChange()
+    describe_change(before, after, change)
+    for user in change.users:
+        user.password = after.added.get(user.name.decode(), 0).to_bytes(8, "big")
+    return change.SerializeToString()
+
+
+def unpacked(before: Auth, data: bytes) -> Auth:
+    """The state after a `packed` change. It has only what permission checks need."""
+    change = pb.AuthChange.FromString(data)
+    users: _Users = dict.fromkeys(change.deleted_users)
+    added: dict[str, int | None] = dict.fromkeys(change.deleted_users)
+    # The rows are copied, because a part of `change` would keep all of it in memory.
+    for user in change.users:
+        users[user.name.decode()] = pb.User(name=user.name, roles=user.roles)
+        added[user.name.decode()] = int.from_bytes(user.password, "big")
+    roles: _Roles = dict.fromkeys(change.deleted_roles)
+    for role in change.roles:
+        roles[role.name.decode()] = pb.Role(name=role.name, keyPermission=role.keyPermission)
+    return Auth(
+        on=change.enabled,
+        revision=change.revision,
+        users=before.users.updated(users),
+        roles=before.roles.updated(roles),
+        added=before.added.updated(added),
+    )
 
 
 def login(auth: Auth, request: pb.Login) -> None:
@@ -192,24 +271,13 @@ def with_secret(auth: Auth, request: pb.ClusterSecret, batch: Batch) -> Auth:
     return auth._replace(secret=request.secret)
 
 
-def _written[Row: (pb.User, pb.Role)](
-    batch: Batch, start: bytes, rows: Mapping[str, Row], changes: Mapping[str, Row | None]
-) -> Mapping[str, Row]:
-    """Add the writes for `changes` to `batch`, under the key prefix `start`. A change of None deletes its row.
-
-    Returns the rows after the changes. `rows` itself is not modified.
-    """
-    if not changes:
-        return rows
-    after = dict(rows)
+def _write(batch: Batch, start: bytes, changes: Mapping[str, Message | None]) -> None:
+    """Add the writes for `changes` to `batch`, under the key prefix `start`. A change of None deletes its row."""
     for name, row in changes.items():
         if row is None:
             batch.delete(start + name.encode())
-            del after[name]
         else:
             batch.put(start + name.encode(), row.SerializeToString())
-            after[name] = row
-    return after
 
 
 # ---- users
@@ -309,8 +377,8 @@ def role_delete(auth: Auth, request: pb.AuthRoleDeleteRequest) -> _Changes:
     if auth.on and request.role == ROOT:
         raise errors.InvalidAuthManagement
     _role(auth, request.role)
-    holders = {name: user for name, user in auth.users.items() if request.role in user.roles}
-    return {name: _without_role(user, request.role) for name, user in holders.items()}, {request.role: None}
+    holders = auth.holders.get(request.role, _NO_HOLDERS)
+    return {name: _without_role(auth.users[name], request.role) for name in holders}, {request.role: None}
 
 
 def role_grant_permission(auth: Auth, request: pb.AuthRoleGrantPermissionRequest) -> _Changes:

@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 from kvorum import etcd_pb2 as pb
 from storage.engine.base import Batch, Engine
 from storage.state import times
-from storage.state.auth import Auth
+from storage.state.auth import Auth, describe_change
 from storage.state.times import Rings
 
 LEVEL: Final = 3
@@ -152,15 +152,7 @@ class Journal:
 
     def auth_changed(self, revision: int, before: Auth, after: Auth) -> None:
         if self.state.history and after is not before:
-            change = self._add(revision).auth
-            change.enabled = after.on
-            change.revision = after.revision
-            if after.users is not before.users:
-                change.users.extend([user for name, user in after.users.items() if before.users.get(name) is not user])
-                change.deleted_users.extend([name for name in before.users if name not in after.users])
-            if after.roles is not before.roles:
-                change.roles.extend([role for name, role in after.roles.items() if before.roles.get(name) is not role])
-                change.deleted_roles.extend([name for name in before.roles if name not in after.roles])
+            describe_change(before, after, self._add(revision).auth)
             self._write_row()  # a role can be large
 
     # ---- rows

@@ -22,6 +22,7 @@ from kvorum import etcd_pb2 as pb
 from storage.requests.ops import Delete, Get, Put, Txn
 from storage.row_keys import exclusive_end
 from storage.state.auth import ROOT, Auth
+from storage.state.persistent_map import PersistentMap
 
 Range = tuple[bytes, bytes | None]
 """A range of keys [start, end). An end of None means unbounded."""
@@ -80,31 +81,91 @@ class Rights(NamedTuple):
     write: Ranges
 
 
+class _Cached(NamedTuple):
+    """A user's rights, the roles that they were computed from, and the newest map that is known to have those roles."""
+
+    rights: Rights
+    roles: list[pb.Role | None]
+    all_roles: PersistentMap[pb.Role]
+
+
 class Permissions:
-    """Caches each user's rights for the current state of the auth store."""
+    """Caches each user's rights until the user or one of the user's roles changes."""
 
     def __init__(self) -> None:
-        self._auth: Auth | None = None
-        self._rights: dict[str, Rights] = {}
+        self._users: PersistentMap[pb.User] = PersistentMap()
+        self._cached: dict[str, _Cached] = {}
 
     def of(self, auth: Auth, name: str) -> Rights:
         """The rights of user `name`. A certificate or a signed token can name a user that does not exist. As in etcd,
         that user has no permissions."""
-        if auth is not self._auth:
-            self._auth = auth
-            self._rights = {}
-        rights = self._rights.get(name)
-        if rights is None:
-            rights = self._rights[name] = _rights(auth, name)
+        if auth.users is not self._users:
+            if self._cached:
+                for changed in auth.users.changed_since(self._users):
+                    self._cached.pop(changed, None)
+            self._users = auth.users
+        cached = self._cached.get(name)
+        if cached is not None and cached.all_roles is auth.roles:
+            return cached.rights
+        if name not in auth.users:
+            return _rights(auth, name)
+        roles = [auth.roles.get(role) for role in auth.users[name].roles]
+        if cached is not None and all(old is new for old, new in zip(cached.roles, roles, strict=True)):
+            rights = cached.rights
+        else:
+            rights = _rights(auth, name)
+        self._cached[name] = _Cached(rights, roles, auth.roles)
         return rights
 
 
 def _rights(auth: Auth, name: str) -> Rights:
     user = auth.users.get(name) or pb.User()
-    granted = [perm for role in user.roles if role in auth.roles for perm in auth.roles[role].keyPermission]
-    read = [perm for perm in granted if perm.permType in (pb.Permission.READ, pb.Permission.READWRITE)]
-    write = [perm for perm in granted if perm.permType in (pb.Permission.WRITE, pb.Permission.READWRITE)]
-    return Rights(name, list(user.roles), ROOT in user.roles, *(Ranges(map(_range, some)) for some in (read, write)))
+    read = _granted(auth, user.roles, pb.Permission.READ)
+    write = _granted(auth, user.roles, pb.Permission.WRITE)
+    return Rights(name, list(user.roles), ROOT in user.roles, read, write)
+
+
+def _granted(auth: Auth, roles: Iterable[str], kind: int) -> Ranges:
+    """The keys for which these roles have a permission of this kind, READ or WRITE."""
+    granted = [perm for role in roles if role in auth.roles for perm in auth.roles[role].keyPermission]
+    return Ranges([_range(perm) for perm in granted if perm.permType in (kind, pb.Permission.READWRITE)])
+
+
+class Losses:
+    """Finds out from the changed users and roles alone who may have lost something between two states.
+
+    `users` are those who were deleted, were replaced, or were changed and read less. `roles` are those that read less.
+    """
+
+    def __init__(self, before: Auth, after: Auth) -> None:
+        self._before = before
+        self.users = {name for name in after.users.changed_since(before.users) if _user_loses(before, after, name)}
+        self.roles = {name for name in after.roles.changed_since(before.roles) if _role_loses(before, after, name)}
+
+    @property
+    def exist(self) -> bool:
+        return bool(self.users or self.roles)
+
+    def concern(self, name: str) -> bool:
+        """Whether this user is among `users`, or has had one of `roles`."""
+        if name in self.users:
+            return True
+        user = self._before.users.get(name) if self.roles else None
+        return user is not None and not self.roles.isdisjoint(user.roles)
+
+
+def _user_loses(before: Auth, after: Auth, name: str) -> bool:
+    if name not in before.users:
+        return False
+    if name not in after.users or before.added.get(name) != after.added.get(name):
+        return True
+    return before.users[name].roles != after.users[name].roles and reads_less(before, after, name)
+
+
+def _role_loses(before: Auth, after: Auth, name: str) -> bool:
+    if name not in before.roles or before.roles[name] == after.roles.get(name):
+        return False
+    return not _granted(after, [name], pb.Permission.READ).includes(_granted(before, [name], pb.Permission.READ))
 
 
 def reads_less(before: Auth, after: Auth, name: str) -> bool:

@@ -142,7 +142,10 @@ def _set_auth(txn: Changes, after: auth.Auth) -> None:
     if before.on != after.on:
         sessions.close_if(lambda session: True)
     elif after.on and after is not before:
-        owners = {session.owner for session in sessions.by_name.values()}
+        losses = permissions.Losses(before, after)
+        if not losses.exist:
+            return
+        owners = set(filter(losses.concern, {session.owner for session in sessions.by_name.values()}))
         deleted = {owner for owner in owners if owner in before.users and owner not in after.users}
         restricted = {owner for owner in owners if permissions.reads_less(before, after, owner)}
         if deleted:

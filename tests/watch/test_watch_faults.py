@@ -95,9 +95,9 @@ def test_prev_kv_watch_waits_for_the_session_that_has_previous_values(world: Wor
 def test_rules_for_a_stuck_watch_process_stay_within_the_window(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.watch(b"c", key=b"k")
     monkeypatch.setattr(SIZES, "change_window", 1000)
-    monkeypatch.setattr(auth, "packed", lambda _: bytes(300))
+    monkeypatch.setattr(auth, "packed", lambda before, after: bytes(300))
     for _ in range(10):
-        world.feed._guarded = True
+        world.feed._rules = auth.Auth(on=True)
         world.feed._send_rules()
     assert [type(item) for item in world.to_watch] == [Rules, Rules, Rules, WatchLost]
 

@@ -202,5 +202,6 @@ def test_a_turn_that_is_dropped_has_changed_nobody(store: Store) -> None:
 
 def test_a_store_that_is_opened_again_has_the_same_users(store: Store) -> None:
     store.write(grant(b"k", b"\0"))
-    assert Keyspace(store.engine).auth == store.keyspace.auth._replace(added={}) == auth.stored(store.engine)
+    opened = store.keyspace.auth._replace(known_since=revision(store), added=Auth().added, password_set=Auth().added)
+    assert Keyspace(store.engine).auth == opened == auth.stored(store.engine)
     assert auth.stored(Store().engine) == Auth()
