@@ -215,6 +215,7 @@ MODULES = {
         "cluster.apply.leases.lookahead",
         "cluster.apply.auth.logins",
         "cluster.apply.auth.guard",
+        "cluster.apply.auth.revisions",
         "cluster.apply.reads.long_reads",
         "cluster.apply.reads.store_reads",
         "cluster.apply.calls.clients",

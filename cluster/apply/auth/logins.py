@@ -16,7 +16,9 @@ client's calls wait for it (cluster/apply/writes/reception.py). All clients of a
 them would wait. Tokens are therefore signed with the cluster's secret, and a forged one causes no wait. A connection
 sends a token only once. So a slot keeps a token that is not valid yet, and its next calls look it up again.
 
-With --auth-token=jwt, tokens are JWTs and do not go through the log (cluster/apply/auth/jwt_tokens.py).
+With --auth-token=jwt, tokens are JWTs and do not go through the log (cluster/apply/auth/jwt_tokens.py). After any
+change of users or roles, a JWT is too old for keys. Other calls accept it while its user is known to have the same
+password.
 
 A client without a token can be identified by its certificate. This node's gateway then sends a token that consists of
 the node's secret, a NUL and the user name (cluster/gateway/certificate_users.py). That user need not exist. A
@@ -237,8 +239,9 @@ class Logins:
             return None
         return Owner(principal.user, principal.auth_revision)
 
-    def authenticate(self, identity: bytes, slot: int) -> Principal:
-        """The user of a token slot, which a call gives in its `status` field. Raises UserEmpty or InvalidAuthToken."""
+    def authenticate(self, identity: bytes, slot: int, *, for_keys: bool = True) -> Principal:
+        """The user of a token slot, which a call gives in its `status` field. `for_keys` says that the call touches
+        keys. Raises UserEmpty, InvalidAuthToken or AuthOldRevision."""
         if not slot:
             user = self._key_user(identity)
             if not user:
@@ -250,7 +253,7 @@ class Logins:
             login = self._resolve_again(identity, slot)
         if login is None:
             raise errors.InvalidAuthToken
-        return self._principal_of(login)
+        return self._principal_of(login, for_keys)
 
     def try_authenticate(self, identity: bytes, slot: int) -> Principal | None:
         """The user of a token slot, or None where `authenticate` would raise an error."""
@@ -268,13 +271,13 @@ class Logins:
             return ""
         return None if login is self._own else login.user
 
-    def _principal_of(self, login: _Login) -> Principal:
+    def _principal_of(self, login: _Login, for_keys: bool = True) -> Principal:
         """The principal of a login, which counts as a use of its token. Raises InvalidAuthToken or AuthOldRevision."""
         if login is self._own:
             return NODE
         current = self._keyspace.auth
         if login.claims is not None:
-            return self._principal_of_jwt(login, login.claims, current)
+            return self._principal_of_jwt(login, login.claims, current, for_keys)
         # A login without a password (a certificate, or the owner of a running call) does not expire.
         if login.password is not None and self._now - login.used > self._ttl:
             raise errors.InvalidAuthToken
@@ -284,19 +287,22 @@ class Logins:
             if login.password is not None and (user is None or user.password != login.password):
                 raise errors.InvalidAuthToken
             login.auth = current
-            login.principal = Principal(login.user, max(current.revision, login.began), began=login.began)
+            revision = max(current.revision, login.began)
+            has_password = login.password is not None
+            login.principal = Principal(login.user, revision, began=login.began, has_password=has_password)
         login.used = self._now
         return login.principal
 
-    def _principal_of_jwt(self, login: _Login, claims: Claims, current: Auth) -> Principal:
+    def _principal_of_jwt(self, login: _Login, claims: Claims, current: Auth, for_keys: bool) -> Principal:
         assert self._jwt is not None
         if claims.ends <= self._jwt.now():
             raise errors.InvalidAuthToken
-        if claims.auth_revision < current.revision:
+        is_old = claims.auth_revision < current.revision
+        if is_old and (for_keys or not auth.keeps_password(current, claims.user, claims.auth_revision)):
             raise errors.AuthOldRevision
         if login.auth is not current:
             login.auth = current
-            login.principal = Principal(claims.user, claims.auth_revision)
+            login.principal = Principal(claims.user, claims.auth_revision, has_password=True)
         return login.principal
 
     def tick(self) -> None:

@@ -17,6 +17,9 @@ guesses, and are not hashed either (cluster/apply/auth/known_passwords.py). A lo
 its turn and passes the rate limit. Otherwise a client could try any number of passwords, and see which are known. The
 login of a client that has disconnected is skipped, so clients that give up and reconnect add no work.
 
+A password that is set again gets another hash. So a login whose hash has been replaced, during its check or before its
+entry is applied (cluster/apply/reads/reader.py), begins again.
+
 This module persists nothing: if the process ends, the client sees its connection break, and the request has no effect.
 """
 
@@ -28,8 +31,9 @@ import os
 import re
 import secrets
 import threading
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from queue import SimpleQueue
 from typing import NamedTuple, Protocol
@@ -48,6 +52,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.keyspace import Keyspace, Result
+from storage.state.persistent_map import PersistentMap
 
 WAITING_MAX = 10_000
 """The limit for requests that wait for a hash."""
@@ -230,8 +235,8 @@ class Passwords:
         self._refusals = log.RateLimited()
         self._delays = log.RateLimited(60.0)
         self._repeats = log.RateLimited(60.0)
-        self._costs_of: object = None
-        self._costs: list[bytes] = []  # the bcrypt costs of the users in the auth state `_costs_of`
+        self._counted: PersistentMap[pb.User] = PersistentMap()
+        self._costs: Counter[bytes] = Counter()  # how many of the `_counted` users have a hash of each bcrypt cost
 
     def request(self, caller: Caller, payload: bytes) -> None:
         """Propose a UserAdd or UserChangePassword, after the worker has replaced its password with a hash.
@@ -292,15 +297,29 @@ class Passwords:
                 self._replies.fail(caller, refusal())
                 return
             self._known.add_right(attempt.fingerprint)
-            if self._jwt is not None:
-                self._sign(caller, self._jwt, name, hash)
+            if not self._has_hash(name, hash):
+                self._login_again(caller, payload)
+            elif self._jwt is not None:
+                self._sign(caller, self._jwt, name)
             else:
                 login = pb.Login(name=name, password=hash, prefix=secrets.token_hex(16))
-                self._propose(caller, login.SerializeToString(), Method.LOGIN)
+                self._propose(replace(caller, payload=payload), login.SerializeToString(), Method.LOGIN)
 
         task = _Task(caller, partial(rehashed, password, compared), on_done, attempt)
         if not self._refused(task):
             self._add(task, len(payload))
+
+    def _login_again(self, caller: Caller, payload: bytes) -> None:
+        """Repeat a login, because the hash that matched is no longer the user's."""
+        try:
+            self.login(caller, payload)
+        except errors.KvorumError as error:
+            self._replies.fail(caller, error)
+
+    def _has_hash(self, name: str, hash: bytes) -> bool:
+        """Whether auth is on, and this is the user's password hash."""
+        auth = self._keyspace.auth
+        return auth.on and name in auth.users and auth.users[name].password == hash
 
     def _record_failure(self, attempt: _Attempt, result: bytes, address: str) -> None:
         """Count a failed login, and warn if its address is now delayed or it repeats a known wrong password.
@@ -326,25 +345,32 @@ class Passwords:
         """A hash that no password matches. It has the cost of some user's hash, always the same for one name, because
         hashes imported from etcd can have other costs than the configured one. Its salt is unpredictable, because the
         hashes of wrong passwords are kept."""
-        auth = self._keyspace.auth
-        if auth is not self._costs_of:
-            costs = [user.password[4:6] for user in auth.users.values() if user.password]
-            self._costs_of = auth
-            self._costs = costs or [b"%02d" % self._cost]
-        cost = self._costs[crc32(name.encode()) % len(self._costs)]
+        cost = self._cost_at(crc32(name.encode()))
         salt = self._known.fingerprint(name.encode()).hex()[:_SALT_CHARACTERS]
         return _DUMMY_HASH % (cost, salt.encode())
 
-    def _sign(self, caller: Caller, jwt: JwtTokens, name: str, hash: bytes) -> None:
-        """Respond with a JWT, if the user still has the password that was verified."""
-        auth = self._keyspace.auth
-        if not auth.on or name not in auth.users or auth.users[name].password != hash:
-            self._replies.fail(caller, errors.AuthFailed())
-        elif not jwt.signs:
+    def _cost_at(self, position: int) -> bytes:
+        """The bcrypt cost at this position in the endlessly repeated, sorted list of the costs of all users' hashes."""
+        users = self._keyspace.auth.users
+        for name in users.changed_since(self._counted):
+            for user, change in ((self._counted.get(name), -1), (users.get(name), 1)):
+                if user is not None and user.password:
+                    self._costs[user.password[4:6]] += change
+        self._counted = users
+        position %= max(self._costs.total(), 1)
+        for cost, count in sorted(self._costs.items()):
+            if position < count:
+                return cost
+            position -= count
+        return b"%02d" % self._cost
+
+    def _sign(self, caller: Caller, jwt: JwtTokens, name: str) -> None:
+        """Respond with a JWT for the user."""
+        if not jwt.signs:
             text = "auth: token signing attempted with verify-only key"  # etcd's text
             self._replies.fail(caller, errors.Refused(text, errors.Code.UNKNOWN))
         else:
-            response = pb.AuthenticateResponse(token=jwt.sign(name, auth.revision).decode())
+            response = pb.AuthenticateResponse(token=jwt.sign(name, self._keyspace.auth.revision).decode())
             self._replies.reply(caller, Result(0, self._keyspace.revision, response.SerializeToString()))
 
     def _refused(self, task: _Task) -> bool:

@@ -14,13 +14,14 @@ class Principal(NamedTuple):
 
     If `node` is true, a member itself makes the request, with unrestricted access. If the request continues a long
     operation, such as a lock call or a stream, `began` is the auth revision at which this user began it
-    (cluster/ipc/owners.py).
+    (cluster/ipc/owners.py). `has_password` says that the user has logged in with a password.
     """
 
     user: str
     auth_revision: int
     node: bool = False
     began: int = 0
+    has_password: bool = False
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -28,9 +29,10 @@ class Caller:
     """A client's call that waits for its response. `identity` names the connection, and `id` the record.
 
     `principal` is None if permissions are not checked. `origin`, the client's address and protocol, is set for logins.
-    With an audit log it is set for all clients, and `payload` is the request. For the metrics, `arrived` is the
-    monotonic time at which a client request was admitted, and `read_only` marks a read-only Txn. `resendable` marks a
-    write that the client can safely send to another member (cluster/apply/writes/client_sessions.py).
+    With an audit log it is set for all clients. `payload` is the request, with an audit log and for a proposed login.
+    For the metrics, `arrived` is the monotonic time at which a client request was admitted, and `read_only` marks a
+    read-only Txn. `resendable` marks a write that the client can safely send to another member
+    (cluster/apply/writes/client_sessions.py).
     """
 
     identity: bytes

@@ -38,6 +38,7 @@ from storage.state.requests import single_key
 STEP_GETS: Final = 32
 """The most reads of single keys that one step of a job serves."""
 _RANGE: Final = int(Method.RANGE)
+_AUTHENTICATE: Final = int(Method.AUTHENTICATE)
 
 
 class _Queue:
@@ -133,10 +134,16 @@ class Reader:
     def respond_to_write(self, caller: Caller, result: Result) -> None:
         """Send the result of a write.
 
-        A large response is built in slices, and waits for its client like a long read.
+        A large response is built in slices, and waits for its client like a long read. A login whose entry was
+        refused, because the user changed meanwhile, is served again (cluster/apply/auth/passwords.py).
         """
+        if result.status and caller.method == _AUTHENTICATE:
+            try:
+                self.add(caller, caller.payload, serializable=True)
+            except errors.TooManyRequests as error:
+                self._replies.fail(caller, error)
         # Without `identity`, no client waits. With `steps`, the response has yet to be built.
-        if caller.identity and (result.steps is not None or len(result.body) > budget.SMALL_BYTES):
+        elif caller.identity and (result.steps is not None or len(result.body) > budget.SMALL_BYTES):
             work = result if result.steps is None else self._keyspace.finish(result)
             self.long.begin(self._clients.of(caller), caller, None, work, self.now)
         else:

@@ -27,6 +27,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from cluster.apply.auth.builder import Auth
+from cluster.apply.auth.revisions import KEY_METHODS, logged_principal
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
 from cluster.apply.calls.routes import Route
@@ -110,6 +111,7 @@ class Reception:
         limits: Limits,
         audited: bool,
     ) -> None:
+        self._keyspace = session.keyspace
         self._metrics = session.metrics
         self._raft = session.raft
         self._clock = session.clock
@@ -186,7 +188,9 @@ class Reception:
                 method = method or caller.method
                 normalized = normalize(STORE_METHODS[method].request, payload)
                 record = wire.encode(method, Kind.CALL, 0, caller.id, normalized)
-                context = b"" if caller.principal is None else act_for(caller.principal)
+                context = b""
+                if caller.principal is not None:
+                    context = act_for(logged_principal(self._keyspace, caller.principal, method, normalized))
                 self.queue.add_batch(context + record, [caller])
         except errors.KvorumError as error:
             self._replies.fail(caller, error)
@@ -356,14 +360,20 @@ class Reception:
         return True
 
     def _authorize(self, caller: Caller, route: Route | None, record: wire.Record, users: dict[int, Principal]) -> None:
-        """Set the caller's user, and check that this user may make the call. `users` caches the users by token slot."""
+        """Set the caller's user, and check that this user may make the call.
+
+        `users` caches, by token slot, the users who may make calls that touch keys.
+        """
         if route is not None and DEFINITIONS[record.method].access is Access.ANYONE:
             if record.method == Method.HELLO:  # authenticated clients get a fuller response
                 caller.principal = self._logins.try_authenticate(caller.identity, record.status)
         elif record.kind in (Kind.CALL, Kind.STREAM_OPEN):
             principal = users.get(record.status)
             if principal is None:
-                principal = users[record.status] = self._logins.authenticate(caller.identity, record.status)
+                for_keys = record.method in KEY_METHODS
+                principal = self._logins.authenticate(caller.identity, record.status, for_keys=for_keys)
+                if for_keys:
+                    users[record.status] = principal
             caller.principal = principal
             if route is not None:
                 self._guard.check_call(principal, record.method, record.payload)
