@@ -299,6 +299,7 @@ MODULES = {
         "cluster.watch.pacing",
         "cluster.watch.range_index",
         "cluster.watch.requests",
+        "cluster.watch.response_rates",
         "cluster.watch.session",
         "cluster.watch.ring",
         "cluster.watch.streams",
