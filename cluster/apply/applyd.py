@@ -335,6 +335,14 @@ class Applyd:
             accept = self._reception.accept_frame
             self._intake.add(connection, share, frames, lambda part: accept(ClientFrame(identity, part)))
 
+    def report_full_disk(self) -> None:
+        """Tell the callers that wait for space to be freed what the disk lacks. Call it when a full disk has stopped
+        the store, before the process ends."""
+        shortage = self.space.defragmenter.shortage()
+        self.space.defragmenter.abandon(shortage)
+        self.space.sweeper.fail_physical(shortage)
+        self._calls.outbox.flush()
+
     @property
     def idle(self) -> bool:
         """Whether the next turn can wait until something arrives."""

@@ -232,9 +232,7 @@ def _serve(
     failed_compactions = log.RateLimited()
     try:
         while not applyd.shutdown.finished:
-            if (process.stopping or applyd.space.defragmenter.needs_reopen) and not applyd.shutdown.begun:
-                if not process.stopping:
-                    log.info("restarting apply: after a full disk, RocksDB compacts again only when it is reopened")
+            if process.stopping and not applyd.shutdown.begun:
                 applyd.shutdown.begin()
             link.wait(idle=applyd.idle, retry=applyd.retry)
             applyd.turn()
@@ -270,6 +268,10 @@ def _serve(
     except Stranded:
         with suppress(OSError):  # the flush only brings the store closer to its log, for an export
             keyspace.engine.close()
+        raise
+    except OSError as error:
+        if exit_for(error) == Exit.NO_SPACE:
+            applyd.report_full_disk()
         raise
     if audit_file is not None:
         audit_file.close()

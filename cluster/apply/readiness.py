@@ -163,8 +163,8 @@ class Readiness:
             return DISK_FULL, NO_SPACE
         if self._health.damage:
             return BEHIND, "its store is damaged"
-        if self._catch_up.receiving or space.defragmenter.needs_reopen:
-            return BEHIND, "its store is being replaced or reopened"
+        if self._catch_up.receiving:
+            return BEHIND, "its store is being replaced"
         trouble = BEHIND if self._reads.wants_index else NO_TROUBLE
         if self.availability.is_raft_silent and self._raft.first_status is not None:
             return trouble, "its raft process does not respond"

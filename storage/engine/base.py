@@ -234,6 +234,11 @@ class Engine(Protocol):
         progress. Raises OSError."""
         ...
 
+    def is_settled(self) -> bool:
+        """Whether a defragmentation that begins now has the best chance of fitting into the free disk space. On a full
+        disk, it is False while other work uses the store."""
+        ...
+
     def begin_defragment(self) -> None:
         """Start to reclaim the space of everything deleted or overwritten, and return at once. Reads and writes
         continue. Only one defragmentation runs at a time."""

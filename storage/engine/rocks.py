@@ -69,12 +69,12 @@ from storage.engine.rocks_errors import StoreDamaged, translated
 from storage.engine.rocks_handles import CursorHandle, Handles
 from storage.engine.rocks_options import import_options, store_options
 from storage.engine.value_cache import ValueCache
-from storage.sizes.disk import COMPACTION_BYTES
+from storage.sizes.disk import BLOB_FILE_BYTES, COMPACTION_BYTES
 from storage.sizes.measuring import disk_sizes
 from storage.sizes.memory import SIZES
 
 READAHEAD_BYTES = 256 << 10
-BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(32 << 20)}
+BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(BLOB_FILE_BYTES)}
 """The RocksDB options that enable blob files. A blob file is the smallest unit of a garbage collection, so it must fit
 into the space that writes leave free on the disk."""
 COMPRESSION_OPTIONS = {"blob_compression_type": "kLZ4Compression"}
@@ -486,10 +486,15 @@ class RocksEngine:
     def collect_garbage(self, data_bytes: int) -> bool:
         return self._compactions.collect_garbage(data_bytes)
 
+    def is_settled(self) -> bool:
+        if self._compactions.can_flush() and not self._compactions.have_failed:
+            return True
+        return self._is_idle and not self._compactions.are_running
+
     def begin_defragment(self) -> None:
         # After a compaction has run out of space, RocksDB refuses each one whose input exceeds the free space, until
         # the store is reopened.
-        if self._compactions.have_failed and self._is_idle:
+        if self._compactions.have_failed and self._is_idle and self._compactions.can_flush():
             self._reopen()
         self._compactions.begin_defragment(compresses=self._compresses)
 

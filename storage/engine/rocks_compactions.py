@@ -39,7 +39,8 @@ from storage.engine.marker_waste import MarkerWaste
 from storage.engine.rocks_errors import translated
 from storage.engine.rocks_options import compaction_options
 from storage.failpoint import hit
-from storage.sizes.disk import COMPACTION_BYTES, REWRITE_BYTES_MAX, DiskSizes
+from storage.sizes.disk import COMPACTION_BYTES, FLUSH_MARGIN_BYTES, REWRITE_BYTES_MAX, DiskSizes
+from storage.sizes.measuring import refresh_free_space
 
 DEFRAGMENTED_SHARE = 32
 """The divisor that limits the garbage left by a defragmentation: it may leave one part in this many of the live size.
@@ -112,6 +113,19 @@ class Compactions:
     def have_failed(self) -> bool:
         """Whether a compaction has run out of space since the store was opened."""
         return self._property("background-errors") > 0
+
+    @property
+    def are_running(self) -> bool:
+        """Whether RocksDB is compacting, or has yet to delete the files of a failed compaction."""
+        return self._property("num-running-compactions") > 0
+
+    def can_flush(self) -> bool:
+        """Whether the disk has space to flush the memtables and to reopen the store. A failure of either stops the
+        store, whereas that of a compaction is harmless."""
+        free = filesystem.free_bytes(self._db.path())
+        if free >= self._disk.flush_free_bytes:
+            return True
+        return free >= self.memtable_bytes() + self.list_bytes() + FLUSH_MARGIN_BYTES
 
     def attach(self, db: Rdict) -> None:
         """Switch to `db`, the new handle of the reopened store."""
@@ -239,6 +253,8 @@ class Compactions:
         """Compact all tables, and then rewrite blob files until little garbage remains. With `compresses`, the
         uncompressed blob files are rewritten too. Runs in the compaction thread."""
         self._interrupted = False
+        if not self.can_flush():
+            refresh_free_space(self._db.path())
         self._compact_all()
         last = self._last_to_collect((self.blob_bytes().live + self.table_bytes()) // DEFRAGMENTED_SHARE)
         if compresses:
@@ -377,6 +393,8 @@ class Compactions:
                 self._compact(table["start_key"], table["end_key"], _to_last_level())
 
     def _compact_all(self) -> None:
+        if not self.can_flush():
+            raise _no_space()
         try:
             self._db.flush(True)
         except Exception as error:

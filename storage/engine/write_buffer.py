@@ -115,6 +115,9 @@ class WriteBuffer:
     def collect_garbage(self, data_bytes: int) -> bool:
         return self._engine.collect_garbage(data_bytes)
 
+    def is_settled(self) -> bool:
+        return self._engine.is_settled()
+
     def begin_defragment(self) -> None:
         self._drained().begin_defragment()
 

@@ -50,6 +50,10 @@ COMPACTION_BYTES: Final = 512 << 20
 REWRITE_BYTES_MAX: Final = 2 << 30
 """The most space that is kept free for rewriting a store. RocksDB rewrites a large store in parts: a compaction reads
 up to 25 tables of 64 MiB, or level 0 and the next."""
+BLOB_FILE_BYTES: Final = 32 << 20
+"""The size at which RocksDB begins a new blob file."""
+FLUSH_MARGIN_BYTES: Final = 1 << 20
+"""The disk space that a flush or a reopening of the store needs besides the rows and the list of files."""
 DELETED_KEYS_MAX: Final = 5000
 """The most keys that a request deletes one by one, in one batch (storage/mvcc/range_tombstones.py)."""
 LONG_KEY_BYTES: Final = 1024
@@ -123,6 +127,12 @@ class DiskSizes:
             f"the disk has {self.total_bytes >> 20} MiB, which is below the minimum of {DISK_BYTES_MIN >> 20} MiB: "
             f"the WAL needs {2 * SEGMENT_BYTES >> 20} MiB, and writes will soon be refused; use a larger volume"
         )
+
+
+def remedy(lacking_bytes: int) -> str:
+    """What an operator does about a disk that lacks this much space, which is rounded up to whole MiB."""
+    mebibytes = -(-lacking_bytes >> 20)
+    return f"free {mebibytes << 20} bytes ({mebibytes} MiB) on the member's disk, or enlarge it"
 
 
 def rewrite_bytes(file_bytes: int, blob_bytes: int, uncompressed_blob_bytes: int = 0, mean_key_bytes: int = 0) -> int:

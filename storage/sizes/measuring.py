@@ -6,6 +6,8 @@ The files of a tmpfs count against the memory limit. So they get half of it, and
 
 from __future__ import annotations
 
+import ctypes
+import os
 from pathlib import Path
 
 from kvorum._shared.filesystem import is_in_memory, total_bytes
@@ -23,3 +25,17 @@ def disk_sizes(directory: str | Path) -> DiskSizes:
         usable = max(SIZES.limit, DISK_BYTES_MIN)  # below that, the warning about the memory applies
         total = min(total or usable, usable)
     return DiskSizes(total)
+
+
+def refresh_free_space(directory: str | Path) -> None:
+    """Make the file system of `directory` report the space of deleted files as free. btrfs otherwise does so up to
+    30 seconds later. This waits for the file system's pending writes, so call it only if space seems to be lacking.
+
+    The result of syncfs is ignored: it reports the write errors of any program, and nothing relies on it for
+    durability.
+    """
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        ctypes.CDLL(None).syncfs(fd)
+    finally:
+        os.close(fd)

@@ -154,6 +154,9 @@ class MemoryEngine:
     def collect_garbage(self, data_bytes: int) -> bool:
         return False
 
+    def is_settled(self) -> bool:
+        return True
+
     def begin_defragment(self) -> None:
         pass  # what is deleted takes no space
 

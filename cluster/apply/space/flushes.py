@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from cluster.apply.space.quota import Quota
 from storage.keyspace import Keyspace
+from storage.sizes.disk import FLUSH_MARGIN_BYTES
 from storage.sizes.memory import SIZES
 
 FLUSH_ENTRIES = 20_000
@@ -52,6 +53,12 @@ class Flushes:
         return self._quota.disk_free_bytes >= self._quota.disk.flush_free_bytes
 
     @property
+    def lacking_bytes(self) -> int:
+        """How much more free space makes a flush `possible`, and leaves another one possible after it."""
+        needed = self._quota.disk.flush_free_bytes + self._keyspace.engine.memtable_bytes() + FLUSH_MARGIN_BYTES
+        return max(0, needed - self._quota.disk_free_bytes)
+
+    @property
     def is_overdue(self) -> bool:
         """Whether RocksDB may soon have to flush a memtable, although the disk has no space for that.
 
@@ -66,6 +73,11 @@ class Flushes:
         """
         is_half_full = 2 * self._keyspace.engine.memtable_bytes() >= self._memtable_bytes_max
         return is_half_full and self._quota.free_bytes() < self._quota.disk.flush_free_bytes
+
+    def blocks_sweep(self) -> bool:
+        """Whether the flush that the sweep would cause is almost certain to fail. The sweep's rows compress well, so a
+        quarter of the memtables' size may suffice, and the sweep is the only way to free space."""
+        return 4 * self._quota.free_bytes() < self._keyspace.engine.memtable_bytes()
 
     def applied(self, size: int) -> None:
         """Count `size` bytes of applied entries towards the next flush."""

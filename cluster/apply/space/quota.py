@@ -98,7 +98,7 @@ class Quota:
         self.quota_bytes = quota_bytes
         self.free_bytes = free_bytes
         self._timeout_ticks = session.timeout_ticks
-        self._rewriting_bytes = rewriting_bytes
+        self.rewriting_bytes = rewriting_bytes
         self._headroom_gauge = session.metrics.disk_headroom_bytes
         self.disk = disk
         self.lent_bytes = 0
@@ -125,7 +125,7 @@ class Quota:
         uncompressed = engine.uncompressed_blob_bytes().total
         rewrite = rewrite_bytes(engine.size_bytes(), engine.blob_bytes().total, uncompressed, engine.mean_key_bytes())
         if self.disk_free_bytes < 2 * reserve + rewrite:  # only near the limit: it lists a directory
-            rewrite = max(0, rewrite - self._rewriting_bytes())
+            rewrite = max(0, rewrite - self.rewriting_bytes())
         return reserve + rewrite
 
     @property

@@ -12,7 +12,9 @@ clients would wait for each step. So while there are requests or entries, the sw
 ends early once the number of new changes reaches half of what one step visits, and a turn with several times as many
 gets as many steps. So old values cannot pile up, however busy the node is. In a large store each visit misses the
 cache, so steps shrink until they take about STEP_SECONDS, but never below two visits for each new change. No I/O apart
-from a failpoint.
+from a failpoint and the log.
+
+The sweep *stalls* while the disk has no space to flush its rows, and continues by itself.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from collections.abc import Callable
 from cluster.apply.calls.replies import Replies
 from cluster.apply.proposer.callers import Caller
 from cluster.apply.proposer.store_health import DAMAGED, StoreHealth
+from cluster.runtime import log
 from kvorum import errors
 from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit
@@ -35,13 +38,16 @@ CHANGES_MAX = STEP_CHANGES // 2
 """The number of newly applied changes at which a pause ends early."""
 STEP_SECONDS = 0.004
 SHARE_MIN = 1 / 32
+STALL_SECONDS = 0.1
+"""How often a stalled sweep checks for disk space."""
 
 
 class Sweeper:
     """Runs the steps of the sweep, with pauses between them.
 
-    `before_step` is called before each step, and `on_step` afterwards, with the times at which it began and ended.
-    Steps are sized by `cost_clock`, so that waiting for a CPU does not shrink them.
+    `before_step` is called before each step, and returns the disk space that it lacks, or "". `on_step` is called
+    afterwards, with the times at which it began and ended. Steps are sized by `cost_clock`, so that waiting for a CPU
+    does not shrink them.
     """
 
     def __init__(
@@ -51,7 +57,7 @@ class Sweeper:
         health: StoreHealth,
         clock: Callable[[], float],
         cost_clock: Callable[[], float],
-        before_step: Callable[[], None],
+        before_step: Callable[[], str],
         on_step: Callable[[float, float], None],
     ) -> None:
         self._health = health
@@ -69,6 +75,7 @@ class Sweeper:
         """
         self._served = False  # requests or entries were handled since the last step
         self._next = 0.0
+        self._stalled_until = 0.0  # 0 unless the last step lacked disk space
         self._share = 1.0  # the fraction of a whole step that fits into STEP_SECONDS
         self._changes = 0  # applied since the last step
         self._physical: list[tuple[Caller, int]] = []  # the physical compactions that await a response, with revisions
@@ -76,13 +83,15 @@ class Sweeper:
     @property
     def busy(self) -> bool:
         """Whether the next step can be done now."""
+        if self._stalled_until and self._clock() < self._stalled_until:
+            return False
         if not self.sweeping or self.urgent:
             return self.sweeping
         return not self._keyspace.sweep_held and (self._changes >= CHANGES_MAX or self._clock() >= self._next)
 
     @property
     def paused(self) -> bool:
-        """Whether the sweep is in a pause between two steps, or waits for a backup or a watcher."""
+        """Whether the sweep is in a pause between two steps, or waits for a backup, a watcher or disk space."""
         return self.sweeping and not self.busy
 
     def on_commit(self, commit: Commit) -> None:
@@ -94,8 +103,18 @@ class Sweeper:
         """Respond to this caller of a physical compaction when the sweep has finished."""
         self._physical.append((caller, revision))
 
+    def fail_physical(self, shortage: str) -> None:
+        """Tell the callers of physical compactions which disk space the sweep lacks."""
+        text = f"kvorum: compacted, but cannot free the space yet: {shortage}"
+        self._fail_physical(errors.Ambiguous(text, errors.Code.INTERNAL))
+
+    def _fail_physical(self, error: errors.KvorumError) -> None:
+        for caller, _ in self._physical:
+            self._replies.fail(caller, error)
+        self._physical.clear()
+
     def turn(self, *, served: bool) -> bool:
-        """Run the sweep steps that are due, and return whether any responses were sent.
+        """Run the sweep steps that are due, and return whether responses may have been sent.
 
         `served` says whether this turn had requests or entries.
         """
@@ -107,6 +126,8 @@ class Sweeper:
         for _ in range(max(1, 2 * self._changes // STEP_CHANGES)):
             if self.sweeping:
                 self._step()
+            if self._stalled_until:
+                return True
         self._served = False
         self._changes = 0
         if self.sweeping or not self._physical:
@@ -119,7 +140,14 @@ class Sweeper:
     def _step(self) -> None:
         """Run one step of the sweep, and derive the size of the next step and the pause before it from its duration."""
         hit("applyBeforeSweep")
-        self._before_step()
+        shortage = self._before_step()
+        if shortage:
+            if not self._stalled_until:
+                log.warn(f"cannot remove deleted data yet: {shortage}")
+            self._stalled_until = self._clock() + STALL_SECONDS
+            self.fail_physical(shortage)
+            return
+        self._stalled_until = 0.0
         if self.urgent:
             self._keyspace.sweep_limits.clear()
         # This step's size, as a fraction of a whole one: what fits into STEP_SECONDS, or what the new changes need.
@@ -131,9 +159,7 @@ class Sweeper:
         except StoreDamaged as damage:  # the next compaction or large deletion tries this step again
             self._health.found(damage)
             self.sweeping = False
-            for caller, _ in self._physical:
-                self._replies.fail(caller, errors.Ambiguous(f"{DAMAGED}, so its space is not freed"))
-            self._physical.clear()
+            self._fail_physical(errors.Ambiguous(f"{DAMAGED}, so its space is not freed"))
         now = self._clock()
         self._on_step(began, now)
         # Scale the next step so that it takes STEP_SECONDS, but at most double it.

@@ -151,11 +151,6 @@ def test_a_defragmentation_that_fails_says_why(harness: ApplydHarness, monkeypat
     harness.turn(ClientFrame(b"c", DEFRAGMENT))
     harness.tick(2)
     assert harness.answers() == {1: (Code.INTERNAL, b"kvorum: cannot defragment: broken")}
-    harness.apply.space.quota.free_bytes = lambda: DiskSizes().flush_free_bytes - 1
-    harness.tick(1)
-    harness.turn(ClientFrame(b"c", DEFRAGMENT))
-    harness.tick(1)
-    assert harness.answers() == {1: NO_SPACE}
 
 
 def test_asking_for_alarms_is_a_read(full: ApplydHarness) -> None:

@@ -7,8 +7,11 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.apply.space.defragmenter import SETTLE_SECONDS
 from cluster.apply.space.reserve_file import ReserveFile
+from cluster.apply.space.sweeper import STALL_SECONDS
 from cluster.ipc.transport import ClientFrame
+from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
@@ -29,6 +32,8 @@ class Disk(MemoryEngine):
 
     file_bytes = RESERVE
     is_lent = False
+    is_busy = False
+    now = 1000.0
 
     def __init__(self, files: int, free: int) -> None:
         super().__init__()
@@ -44,6 +49,9 @@ class Disk(MemoryEngine):
 
     def blob_bytes(self) -> BlobBytes:
         return BlobBytes(self.blobs, self.blobs)
+
+    def is_settled(self) -> bool:
+        return not self.is_busy
 
     def begin_defragment(self) -> None:
         self.defragmentations += 1
@@ -67,7 +75,11 @@ class Disk(MemoryEngine):
 
 def member(disk: Disk, data: int) -> ApplydHarness:
     harness = ApplydHarness(
-        engine=disk, disk_free_bytes=lambda: disk.free, rewriting_bytes=lambda: disk.rewriting, reserve=disk
+        engine=disk,
+        disk_free_bytes=lambda: disk.free,
+        rewriting_bytes=lambda: disk.rewriting,
+        reserve=disk,
+        clock=lambda: disk.now,
     )
     resize(harness, data)
     harness.attach()
@@ -195,16 +207,96 @@ def test_a_new_process_takes_back_a_reserve_that_was_lent(tmp_path) -> None:
     assert (disk.held, disk.free) == (True, 150 * MIB)
 
 
-@pytest.mark.parametrize("asked", [False, True])
-def test_a_defragmentation_without_space_reopens_the_store_unless_it_is_the_first_after_opening(asked: bool) -> None:
+def lack(mebibytes: int) -> bytes:
+    remedy = f"free {mebibytes * MIB} bytes ({mebibytes} MiB) on the member's disk, or enlarge it"
+    return f"No space left on device: {remedy}".encode()
+
+
+def refusal(mebibytes: int) -> tuple[int, bytes]:
+    return Code.RESOURCE_EXHAUSTED, b"kvorum: cannot defragment: %s, and try again" % lack(mebibytes)
+
+
+@pytest.mark.parametrize(
+    ("free", "rewriting", "blobs", "lacking"), [(200, 0, 0, 164), (0, 0, 0, 364), (0, 50, 0, 314), (0, 0, 100, 296)]
+)
+def test_a_defragmentation_without_space_is_tried_twice_and_names_what_it_lacks(
+    free, rewriting, blobs, lacking
+) -> None:
+    """The tables, a blob file, a WAL segment and the space for flushes must fit. The reserve file provides a part."""
+    disk = Disk(300 * MIB, free * MIB)
+    disk.rewriting, disk.blobs = rewriting * MIB, blobs * MIB
+    disk.failure = OSError(errno.ENOSPC, "full")
+    harness = member(disk, 300 * MIB)
+    for attempts in 2, 4:
+        harness.turn(ClientFrame(b"c", DEFRAGMENT))
+        harness.tick(10)
+        assert (disk.defragmentations, harness.answers()) == (attempts, {1: refusal(lacking)})
+
+
+def test_a_defragmentation_that_fails_despite_free_space_says_so() -> None:
+    disk = Disk(300 * MIB, 900 * MIB)
+    disk.failure = OSError(errno.ENOSPC, "full")
+    harness = member(disk, 150 * MIB)
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    harness.tick(10)
+    assert b"although %d bytes are free now" % (900 * MIB + RESERVE) in harness.answers()[1][1]
+
+
+def test_the_automatic_defragmentation_after_an_opening_is_not_repeated() -> None:
     disk = Disk(300 * MIB, 200 * MIB)
     disk.failure = OSError(errno.ENOSPC, "full")
-    harness = member(disk, 150 * MIB if asked else 0)
-    if asked:
-        harness.turn(ClientFrame(b"c", DEFRAGMENT))
-    harness.tick(10)
-    assert (disk.defragmentations, harness.apply.space.defragmenter.needs_reopen) == (2 if asked else 1, asked)
-    assert [status for status, _ in harness.answers().values()] == ([Code.INTERNAL] if asked else [])
+    member(disk, 0).tick(10)
+    assert disk.defragmentations == 1
+
+
+@pytest.mark.parametrize("settles", [False, True])
+def test_a_defragmentation_waits_for_a_busy_store_but_not_for_ever(settles: bool) -> None:
+    disk = Disk(300 * MIB, 900 * MIB)
+    disk.is_busy = True
+    harness = member(disk, 150 * MIB)
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    harness.tick(3)
+    assert (disk.defragmentations, harness.answers()) == (0, {})
+    if settles:
+        disk.is_busy = False
+    else:
+        disk.now += SETTLE_SECONDS
+    harness.tick(2)
+    assert (disk.defragmentations, harness.answers()) == (1, {1: (Code.OK, b"")})
+
+
+def test_callers_learn_what_is_lacking_before_a_full_disk_ends_the_process() -> None:
+    disk = Disk(300 * MIB, 900 * MIB)
+    disk.is_busy = True
+    harness = member(disk, 150 * MIB)
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    harness.tick(1)
+    harness.turn(ClientFrame(b"d", DEFRAGMENT))
+    disk.free = 0
+    harness.apply.report_full_disk()
+    assert harness.answers() == harness.answers(b"d") == {1: refusal(364)}
+
+
+def test_a_sweep_without_space_tells_those_who_wait_for_it_and_continues_later() -> None:
+    disk = Disk(300 * MIB, 900 * MIB)
+    harness = member(disk, 150 * MIB)
+    harness.turn(ClientFrame(b"c", put(1, b"a") + put(2, b"a")))
+    harness.commit_all()
+    harness.answers()
+    disk.held, disk.free, disk.memtable = False, 0, DiskSizes().memtable_bytes_max
+    request = pb.CompactionRequest(revision=harness.keyspace.revision, physical=True)
+    harness.turn(ClientFrame(b"c", wire.encode(Method.COMPACT, Kind.CALL, 0, 3, request.SerializeToString())))
+    harness.commit_all()
+    assert harness.answers() == {3: (Code.INTERNAL, b"kvorum: compacted, but cannot free the space yet: " + lack(428))}
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    disk.now += STALL_SECONDS
+    harness.tick(2)
+    assert (harness.answers(), harness.keyspace.sweeping) == ({1: refusal(428)}, True)
+    assert not harness.apply.space.sweeper.busy
+    disk.free = disk.memtable // 4
+    disk.now += STALL_SECONDS
+    harness.tick(5)
+    assert not harness.keyspace.sweeping
 
 
 @pytest.mark.parametrize(("free", "has_reserve"), [(900 * MIB, True), (200 * MIB, False), (0, False)])
@@ -224,19 +316,6 @@ def test_a_defragmentation_that_runs_out_of_space_is_repeated_with_the_reserve(f
         disk.failure = None
         harness.tick(1)
         assert harness.answers() == {1: (Code.OK, b"")}
-        assert not harness.apply.space.defragmenter.needs_reopen
-
-
-def test_a_defragmentation_is_not_repeated_without_space_for_its_flush() -> None:
-    disk = Disk(300 * MIB, 0)
-    harness = member(disk, 150 * MIB)
-    disk.failure = OSError(errno.ENOSPC, "full")
-    harness.turn(ClientFrame(b"c", DEFRAGMENT))
-    harness.tick(2)
-    disk.free = 0
-    harness.tick(1)
-    assert (disk.defragmentations, harness.apply.space.defragmenter.needs_reopen) == (1, True)
-    assert [status for status, _ in harness.answers().values()] == [Code.INTERNAL]
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,7 @@ class Bench:
         self.now, self.sweep_held = 100.0, False
         self.answered: list[tuple[Caller, int]] = []
         self.sweeper = Sweeper(
-            self, self, StoreHealth(str), lambda: self.now, lambda: self.now, lambda: None, lambda *times: None
+            self, self, StoreHealth(str), lambda: self.now, lambda: self.now, lambda: "", lambda *times: None
         )
 
     def sweep(self) -> bool:
@@ -132,7 +132,7 @@ def test_a_compaction_is_answered_when_all_is_deleted() -> None:
 @pytest.mark.integration
 def test_a_store_does_not_grow_under_large_transactions_and_regular_compactions():
     keyspace = Keyspace(MemoryEngine())
-    sweeper = Sweeper(keyspace, None, StoreHealth(str), lambda: 0.0, lambda: 0.0, lambda: None, lambda *times: None)
+    sweeper = Sweeper(keyspace, None, StoreHealth(str), lambda: 0.0, lambda: 0.0, lambda: "", lambda *times: None)
     sizes = []
     puts = [pb.TxnRequest(success=[put_op(b"%d.%d" % (group, n)) for n in range(100)]) for group in range(16)]
     for index in range(1, 21):

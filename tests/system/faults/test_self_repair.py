@@ -270,10 +270,10 @@ def test_a_defragmentation_that_does_not_fit_without_the_reserve_fails_and_the_m
         fill(disk, but=50 << 20)  # enough for the flush with which it begins
         with pytest.raises(errors.KvorumError, match=r"cannot defragment.*No space left"):
             client.defragment()
-        eventually(lambda: cluster.pid(0, "apply") != apply, what="a reopened store")
-        retry(lambda: client.get("key/0"))
+        assert client.get("key/0")[0] is not None
         taken.unlink()
         expect_recovery(cluster, client, "key/")
+        assert cluster.pid(0, "apply") == apply
 
 
 @soak
