@@ -36,6 +36,7 @@ from pathlib import Path
 from kvorum._shared.filesystem import exists, free_bytes, sync_dir
 from storage.engine.copies import DATA_SUFFIXES, data_files
 from storage.failpoint import hit
+from storage.sizes.disk import remedy
 from storage.sizes.measuring import disk_sizes
 from storage.snapshot import store_dir
 from storage.snapshot.checkpoint import CHECKSUM_BYTES, LENGTH, READ_BYTES, File, inspect, remove_copies
@@ -115,8 +116,9 @@ class Incoming:
         needed = wanted + disk_sizes(self._next).transfer_free_bytes
         if free_bytes(self._next) < needed:
             self._remove_all_but({file.label for file in plan})
-        if free_bytes(self._next) < needed:
-            raise OSError(errno.ENOSPC, f"the snapshot needs {wanted} more bytes, but the disk has too little space")
+        lacking = needed - free_bytes(self._next)
+        if lacking > 0:
+            raise OSError(errno.ENOSPC, f"the disk has too little space for the snapshot: {remedy(lacking)}")
 
     def _remove_all_but(self, names: set[str]) -> None:
         for path in self._next.iterdir():

@@ -155,7 +155,9 @@ def test_a_full_disk_refuses_snapshots_and_gives_up_those_under_way(harness: App
     harness.turn(ClientFrame(b"c", snapshot(2, snapshot=begun)))
     free[0] = DiskSizes().flush_free_bytes - 1
     harness.tick(1)
-    assert harness.answers() == {2: (Code.RESOURCE_EXHAUSTED, b"kvorum: no space left on the disk to take a snapshot")}
+    remedy = b"free 2097152 bytes (2 MiB) on the member's disk, or enlarge it"
+    text = b"kvorum: no space left on the disk to take a snapshot: " + remedy
+    assert harness.answers() == {2: (Code.RESOURCE_EXHAUSTED, text)}
     harness.turn(ClientFrame(b"c", snapshot(3)), ClientFrame(b"c", put(4, b"a")))
     assert {id: status for id, (status, _) in harness.answers().items()} == {3: 8, 4: 8}
 

@@ -35,6 +35,7 @@ from cluster.apply.space.flushes import Flushes
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
+from storage.sizes.disk import remedy
 from storage.sizes.memory import SIZES
 from storage.snapshot.export import CHECKSUM_BYTES
 
@@ -63,7 +64,7 @@ NO_SIZE = (1 << 64) - 1
 _REASON_BYTES = 4096
 
 TOO_MANY = errors.TooManyRequests("kvorum: too many snapshots in progress, try again later")
-NO_SPACE = errors.Unavailable("kvorum: no space left on the disk to take a snapshot", Code.RESOURCE_EXHAUSTED)
+NO_SPACE = "kvorum: no space left on the disk to take a snapshot"
 BEHIND = errors.Unavailable("kvorum: this member has not applied that entry yet", Code.UNAVAILABLE)
 EMPTY = errors.Unavailable("kvorum: this member has no data yet: it has never reached a quorum", Code.UNAVAILABLE)
 UNKNOWN = errors.Unavailable("kvorum: unknown snapshot on this member, begin a new one", Code.ABORTED)
@@ -193,7 +194,7 @@ class Snapshots:
         `turn` starts the export when the flush has ended.
         """
         if not self._flushes.possible:
-            raise NO_SPACE
+            raise self._no_space()
         self._end_abandoned()
         if request.member:
             self._end_earlier(request.member)
@@ -253,8 +254,8 @@ class Snapshots:
         """
         self._tick = tick
         self._end_abandoned()
-        if not self._flushes.possible:
-            self.abort_all(NO_SPACE)
+        if self._snapshots and not self._flushes.possible:
+            self.abort_all(self._no_space())
         for id, snapshot in list(self._snapshots.items()):
             flushing = snapshot.export is None and snapshot.failure is None
             if flushing and tick - snapshot.begun >= self._silence_ticks:
@@ -265,6 +266,9 @@ class Snapshots:
                     self._send_piece(snapshot, pb.SnapshotResponse(version=version.ETCD))
             elif not snapshot.callers and tick - snapshot.since >= self._silence_ticks:
                 self._end(id)
+
+    def _no_space(self) -> errors.Unavailable:
+        return errors.Unavailable(f"{NO_SPACE}: {remedy(self._flushes.lacking_bytes)}", Code.RESOURCE_EXHAUSTED)
 
     def _end_earlier(self, member: int) -> None:
         """End the snapshots that this member began earlier.

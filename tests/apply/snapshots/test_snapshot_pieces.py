@@ -175,8 +175,8 @@ def test_all_waiting_requests_of_a_member_are_answered() -> None:
     assert not any(harness.told(call).blob for call in calls)
     for call in calls:
         harness.ask(call, id)
-    harness.snapshots.abort_all(NO_SPACE)
-    assert {harness.refused(call) for call in calls} == {NO_SPACE.text}
+    harness.snapshots.abort_all(errors.Unavailable(NO_SPACE))
+    assert {harness.refused(call) for call in calls} == {NO_SPACE}
     assert harness.transfers == [2, (2, False)]
 
 

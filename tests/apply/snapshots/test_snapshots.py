@@ -176,7 +176,7 @@ def say_why(harness: SenderHarness) -> str:
 
 
 def full(harness: SenderHarness) -> str:
-    harness.snapshots.abort_all(NO_SPACE)
+    harness.snapshots.abort_all(errors.Unavailable(NO_SPACE, errors.Code.RESOURCE_EXHAUSTED))
     return "no space left"
 
 

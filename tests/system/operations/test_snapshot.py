@@ -433,7 +433,7 @@ def test_a_full_disk_refuses_snapshots_and_disturbs_no_other_client(tmp_path: Pa
         ballast = fill(disk, but=8 << 20)  # too little for a flush
         eventually(lambda: "no space" in save(cluster, tmp_path / "full.db").stderr, what="a refusal")
         refused = save(cluster, tmp_path / "full.db")
-        assert (refused.returncode, NO_SPACE.text in refused.stderr) == (INTERRUPTED, True), refused.stderr
+        assert (refused.returncode, NO_SPACE in refused.stderr) == (INTERRUPTED, True), refused.stderr
         assert client.get("key000000")[0] is not None
         with pytest.raises(errors.NoSpace):
             client.put("one", "more")
