@@ -41,11 +41,13 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import edge
 
-WAITING_EVENTS_MAX = 1_000
-"""The most events, such as request messages, that are queued for a stream while it waits for `check_leader`.
 
-One more ends the stream with "too many requests".
-"""
+class _WaitingCall:
+    """A call that waits for a leader. `begin` starts it."""
+
+    def __init__(self, begin: Callable[[], None]) -> None:
+        self.begin = begin
+        self.is_blocked = False  # its client does not read
 
 
 class Dispatcher:
@@ -55,6 +57,7 @@ class Dispatcher:
         self,
         outgoing: Outgoing,
         jobs: Jobs,
+        leader: HasLeader,
         metrics: GatewayMetrics,
         clock: Callable[[], float],
         node_token: bytes = b"",
@@ -62,7 +65,7 @@ class Dispatcher:
         self._outgoing = outgoing
         self.jobs = jobs
         self.metrics = metrics
-        self.leader = HasLeader()
+        self.leader = leader
         self.cluster_version = ""
         """The cluster version, as last reported by apply."""
         self.has_apply = True
@@ -78,11 +81,10 @@ class Dispatcher:
         self.certificates = CertificateUsers(node_token, self.internal.tokens["apply"].pin, self.responses.to_edge)
         self.concurrency = ConcurrencyCalls(self.internal, self.responses, jobs.later)
         self.snapshots = SnapshotStreams(self.internal, self.responses)
-        self.keepalives = KeepAliveStreams(outgoing, self.internal, self.responses, self.certificates)
+        self.keepalives = KeepAliveStreams(outgoing, self.internal, self.responses, self.certificates, leader)
         self.watches = WatchStreams(outgoing, self.internal, self.responses, clock)
         self._local_services = LocalServices(self.responses, self.concurrency, self.snapshots)
-        self._leader_callbacks: list[Callable[[bool], object]] = []
-        self._waiting: dict[int, list[Callable[[], None]]] = {}  # events of calls that wait for a leader check
+        self._waiting: dict[int, _WaitingCall] = {}
         self._ranges: dict[int, None] = {}
         self._forwarded: dict[int, tuple[int, int]] = {}  # by JSON call: the method and id of its call to apply
 
@@ -105,7 +107,20 @@ class Dispatcher:
             self.json_calls.begin(id, method)
             self.json_calls.receive(id, len(payload))
         token = self._token(id, flags, token)
-        self._begin(id, flags, lambda: self._begin_call(id, method, payload, flags, token))
+        if flags & edge.BAD_VERSION:
+            self._fail(id, errors.BadClientVersion())
+        elif self.leader.known or not flags & edge.HAS_LEADER:
+            self._begin_call(id, method, payload, flags, token)
+        elif self.leader.is_expected:
+            self._wait_for_leader(id, method, payload, flags, token)
+        else:
+            self._fail(id, errors.NoLeader())
+
+    def _wait_for_leader(self, id: int, method: int, payload: bytes, flags: int, token: bytes) -> None:
+        self._waiting[id] = _WaitingCall(lambda: self._begin_call(id, method, payload, flags, token))
+
+    def _fail(self, id: int, error: errors.KvorumError) -> None:
+        self.responses.end(id, error.code, error.text)
 
     def _begin_call(self, id: int, method: int, payload: bytes, flags: int, token: bytes) -> None:
         if method in LOCAL:
@@ -146,7 +161,12 @@ class Dispatcher:
         if id & INTERNAL:
             self.json_calls.begin(id, method)
         token = self._token(id, flags, token)
-        self._begin(id, flags, lambda: self._begin_stream(id, method, flags, token))
+        if flags & edge.BAD_VERSION:
+            self._fail(id, errors.BadClientVersion())
+        elif flags & edge.HAS_LEADER and self.leader.ends_streams and not self.leader.known:
+            self._fail(id, errors.NoLeader())
+        else:
+            self._begin_stream(id, method, flags, token)
 
     def _begin_stream(self, id: int, method: int, flags: int, token: bytes) -> None:
         if flags & edge.HAS_LEADER:  # the client requires a leader, so the stream must end when there is none
@@ -166,43 +186,7 @@ class Dispatcher:
             return strip_bearer(sent)
         return self.certificates.token(id, flags)
 
-    def _begin(self, id: int, flags: int, begin: Callable[[], None]) -> None:
-        """Call `begin` to start a call or stream, or fail it if the client's API version is invalid.
-
-        If it requires a leader and none is known, it first waits for `check_leader`, because a leader may have been
-        elected since the last check.
-        """
-        if flags & edge.BAD_VERSION:
-            self.responses.end(id, errors.BadClientVersion.code, errors.BadClientVersion.text)
-        elif flags & edge.HAS_LEADER and not self.leader.known:
-            self._waiting[id] = [begin]
-            self.check_leader(lambda known: self._on_leader_checked(id, known))
-        else:
-            begin()
-
-    def _on_leader_checked(self, id: int, known: bool) -> None:
-        events = self._waiting.pop(id, [])
-        if events and not known:
-            self.responses.end(id, errors.NoLeader.code, errors.NoLeader.text)
-            return
-        for event in events:
-            event()
-
-    def _defer_if_waiting(self, id: int, event: Callable[[], None]) -> bool:
-        """Queue the event if the call is waiting for a leader check. Returns whether the event was deferred."""
-        events = self._waiting.get(id)
-        if events is None:
-            return False
-        events.append(event)
-        if len(events) > WAITING_EVENTS_MAX:
-            del self._waiting[id]
-            self.metrics.refused.add()
-            self.responses.end(id, errors.TooManyRequests.code, errors.TooManyRequests.text)
-        return True
-
     def on_message(self, id: int, payload: bytes) -> None:
-        if self._waiting and self._defer_if_waiting(id, lambda: self.on_message(id, payload)):
-            return
         if id & INTERNAL:
             self.json_calls.receive(id, len(payload))
         if id not in self.watches.ids:
@@ -215,15 +199,13 @@ class Dispatcher:
 
     def on_half_closed(self, id: int) -> None:
         """Handle a client's half-close. A keep-alive stream then ends, but a Watch stream stays open."""
-        if self._waiting and self._defer_if_waiting(id, lambda: self.on_half_closed(id)):
-            return
         self.keepalives.half_closed(id)
 
     def on_blocked(self, id: int, blocked: bool) -> None:
         """Pause or resume a stream when its client stops or resumes reading."""
-        if self._waiting and self._defer_if_waiting(id, lambda: self.on_blocked(id, blocked)):
-            return
-        if id in self.watches.ids:
+        if id in self._waiting:
+            self._waiting[id].is_blocked = blocked
+        elif id in self.watches.ids:
             self.watches.block(id, blocked)
         elif id in self._ranges:
             kind = Kind.STREAM_PAUSE if blocked else Kind.STREAM_RESUME
@@ -238,7 +220,7 @@ class Dispatcher:
         `method` is the method of a gRPC call. It is needed because gRPC calls that are forwarded to apply are not
         tracked here.
         """
-        # A call that still waits for a leader check was never sent to apply. A JSON call has another id there.
+        # A call that still waits for a leader was never sent to apply. A JSON call has another id there.
         if self._waiting.pop(id, None) is None:
             self.internal.cancel(*self._forwarded.pop(id, (method, id)))
         self.leader.forget(id)
@@ -313,33 +295,42 @@ class Dispatcher:
                 self.responses.end(id, CONNECTION_LOST.code, CONNECTION_LOST.text)
         self.internal.on_lost(process)
 
+    def poll_apply(self, on_response: Callable[[], object]) -> None:
+        """Ask apply for its status, to update `has_apply` and `cluster_version`."""
+
+        def on_status(status: int, body: bytes) -> None:
+            response = pb.StatusResponse() if status else pb.StatusResponse.FromString(body)
+            # Any response, even an error, shows that apply runs, except the one that `on_lost` makes up.
+            self.has_apply = body != CONNECTION_LOST.text.encode()
+            self.cluster_version = response.cluster_version or self.cluster_version
+            on_response()
+
+        self.internal.call(Method.STATUS, pb.StatusRequest(cluster=True), on_status, self.internal.node)
+
     # ---- the leader
 
-    def check_leader(self, callback: Callable[[bool], object]) -> None:
-        """Ask apply whether this member has a leader, and call `callback` with the result.
+    def on_leader_updated(self) -> None:
+        """Begin or fail the calls that wait for a leader, and end the streams that have lacked one for too long."""
+        if self.leader.known:
+            self._begin_waiting_calls()
+        elif not self.leader.is_expected:
+            self._fail_waiting_calls()
+        if self.leader.ends_streams:
+            self._end_streams(self.leader.pop_all(), errors.NoLeader())
 
-        Checks that start while one is pending share its response. That response is not stale for them: apply responds
-        in order, so it is newer than any response that their clients have received.
-        """
-        self._leader_callbacks.append(callback)
-        if len(self._leader_callbacks) == 1:
-            self.internal.call(Method.STATUS, pb.StatusRequest(cluster=True), self._on_status, self.internal.node)
+    def _begin_waiting_calls(self) -> None:
+        for id in list(self._waiting):
+            call = self._waiting.pop(id, None)
+            if call is not None:
+                call.begin()
+                if call.is_blocked:
+                    self.on_blocked(id, True)
 
-    def _on_status(self, status: int, body: bytes) -> None:
-        response = pb.StatusResponse() if status else pb.StatusResponse.FromString(body)
-        known = self.leader.known = response.leader != 0
-        # Any response, even an error, shows that apply runs, except the one that `on_lost` makes up.
-        self.has_apply = body != CONNECTION_LOST.text.encode()
-        self.cluster_version = response.cluster_version or self.cluster_version
-        callbacks = self._leader_callbacks
-        self._leader_callbacks = []
-        for callback in callbacks:
-            callback(known)
+    def _fail_waiting_calls(self) -> None:
+        """Fail the calls that wait for a leader with "no leader", which tells their clients that nothing was done."""
+        self._end_streams(list(self._waiting), errors.NoLeader())
 
     # ---- sending clients away
-
-    def end_streams_without_leader(self) -> None:
-        self._end_streams(self.leader.pop_all(), errors.NoLeader())
 
     def end_open_streams(self, *, except_keepalives: bool) -> None:
         """End the streams, lock calls and election calls that could stay open indefinitely.
@@ -362,7 +353,7 @@ class Dispatcher:
     def end_all_streams(self) -> None:
         """End every stream now, and the calls that have not begun. The connections are about to close."""
         self.end_open_streams(except_keepalives=False)
-        self._end_streams([*self._waiting, *self._ranges], errors.Stopped())
+        self._end_streams(list(self._ranges), errors.Stopped())
         for id in list(self.watches.ids):
             self.watches.abort(id, errors.Stopped())
 
@@ -375,6 +366,10 @@ class Dispatcher:
                 self.responses.end(id, error.code, error.text)
 
     def stop(self) -> None:
-        """Fail the lock, election and snapshot calls with "server stopped", so that they can begin to clean up."""
+        """Fail the lock, election and snapshot calls with "server stopped", so that they can begin to clean up.
+
+        The calls that wait for a leader fail too.
+        """
+        self._fail_waiting_calls()
         self.concurrency.stop()
         self.snapshots.stop()

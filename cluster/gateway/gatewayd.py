@@ -44,6 +44,7 @@ from cluster.gateway.call_counter import CallCounter
 from cluster.gateway.client_port import ClientPort
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.gateway_link import Disconnected, GatewayLink, ResponseFrame, WatchFrame
+from cluster.gateway.has_leader import HasLeader
 from cluster.gateway.http.access import ALL, Access
 from cluster.gateway.http.json_gateway import JsonGateway
 from cluster.gateway.internal_calls import CONNECTION_LOST
@@ -79,9 +80,9 @@ It must stay well below the timeouts that are counted in ticks (outgoing.UNSENT_
 so that they stay accurate.
 """
 STATUS_SECONDS = 0.5
-"""The interval at which the gateway asks apply whether there is a leader.
+"""The interval at which the gateway asks apply for its status.
 
-While there is none, or while the port does not serve clients, it asks at every tick.
+While there is no leader, or while the port does not serve clients, it asks at every tick.
 """
 HANG_SECONDS = 30.0
 """How long apply may fail to respond before it is treated as disconnected. Its request timeouts are much shorter."""
@@ -164,7 +165,8 @@ class Gateway:
         self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
         self._dropped = 0  # the edge's count of dropped clients, as last added to the metrics
         self._refused = 0  # the edge's count of refusals, as last added to the metrics
-        self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, clock, node_token)
+        leader = HasLeader(election_ticks, tick_seconds)
+        self.dispatcher = Dispatcher(self._outgoing, self._jobs, leader, metrics, clock, node_token)
         self._port = ClientPort(election_ticks, link.crashing)
         self._election_ticks = election_ticks
         self._counter = CallCounter(front, self.dispatcher.json_calls)
@@ -244,6 +246,8 @@ class Gateway:
                 self.metrics.calls.add(batch.call_count)
                 self._outgoing.add_calls(batch.calls, batch.call_count)
             if batch.events:
+                if not self.dispatcher.leader.known:
+                    self._update_port()  # a client may already know of a leader that was elected since the last tick
                 self._on_events(batch)
             jobs.on_poll()
             self._outgoing.flush()
@@ -335,7 +339,8 @@ class Gateway:
         self._update_port()
 
     def _update_port(self) -> None:
-        """Set the edge's mode to match the member's state, and end the streams that can no longer be served.
+        """Set the edge's mode to match the member's state, end the streams that can no longer be served, and release
+        the calls that wait for a leader.
 
         Raises OSError if another program has taken the port while it was closed.
         """
@@ -349,11 +354,12 @@ class Gateway:
             self.metrics.serving.set(port.serves)
             if port.refuses:
                 self.json.close_idle()
+        dispatcher.leader.update(self._ticks, status, port.availability)
         if port.refuses:
             dispatcher.accepts_renewals = port.accepts_renewals
             dispatcher.end_open_streams(except_keepalives=port.renews_leases)
-        elif port.availability.is_cut_off:
-            dispatcher.end_streams_without_leader()
+        else:
+            dispatcher.on_leader_updated()
 
     def _on_lost(self, process: str) -> None:
         if process == "apply":
@@ -374,7 +380,7 @@ class Gateway:
     def _tick(self) -> None:
         """Run the timers, detect a hung apply or watch process, and update the metrics and the client port's mode.
 
-        It also asks apply regularly whether there is a leader. A request without a response shows that apply hangs.
+        It also asks apply regularly for its status. A request without a response shows that apply hangs.
         """
         self._ticks += 1
         self.json.tick()
@@ -395,7 +401,7 @@ class Gateway:
         if self._ticks % self._status_ticks == 0 or not self._is_settled:
             if not self._status_requested:
                 self._status_requested = self._ticks
-                self.dispatcher.check_leader(self._on_status)
+                self.dispatcher.poll_apply(self._on_status)
             if self._tls_log is not None:
                 self._tls_log.check()
         self.metrics.streams.set(self.dispatcher.stream_count)
@@ -428,7 +434,7 @@ class Gateway:
             stats["outbound"] + self.dispatcher.backlogs.json_bytes + self._outgoing.unsent_bytes
         )
 
-    def _on_status(self, has_leader: bool) -> None:
+    def _on_status(self) -> None:
         self._status_requested = 0
         self._update_port()
 

@@ -15,10 +15,11 @@ Pure.
 from __future__ import annotations
 
 from cluster.gateway.certificate_users import CertificateUsers
+from cluster.gateway.has_leader import HasLeader
 from cluster.gateway.internal_calls import InternalCalls
 from cluster.gateway.outgoing import Outgoing
 from cluster.gateway.responses import INTERNAL, Responses
-from kvorum import wire
+from kvorum import errors, wire
 from kvorum.wire import Kind, Method
 
 
@@ -26,12 +27,18 @@ class KeepAliveStreams:
     """The open LeaseKeepAlive streams. Methods ignore unknown stream ids."""
 
     def __init__(
-        self, outgoing: Outgoing, internal: InternalCalls, responses: Responses, certificates: CertificateUsers
+        self,
+        outgoing: Outgoing,
+        internal: InternalCalls,
+        responses: Responses,
+        certificates: CertificateUsers,
+        leader: HasLeader,
     ) -> None:
         self._outgoing = outgoing
         self._internal = internal
         self._responses = responses
         self._certificates = certificates
+        self._leader = leader
         self._direct: dict[int, None] = {}
         self._handled: dict[int, int] = {}  # number of pending calls, by stream
         self._tokens: dict[int, bytes] = {}  # token of each handled stream
@@ -73,8 +80,11 @@ class KeepAliveStreams:
             return
         self._handled[id] -= 1
         if status:
+            text = body.decode("utf-8", "replace")
+            if text == errors.NoLeader.text and self._leader.awaits_leader(id):
+                text = errors.TimedOut.text  # it has the same code, and clients open a new stream after it
             self.forget(id)
-            self._responses.end(id, status, body.decode("utf-8", "replace"))
+            self._responses.end(id, status, text)
             return
         self._responses.send(id, body)
         self._end_if_done(id)

@@ -7,19 +7,16 @@ from pathlib import Path
 import pytest
 
 from cluster.gateway.batcher import NEVER_MS
-from cluster.gateway.dispatcher import WAITING_EVENTS_MAX
-from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
+from cluster.gateway.gateway_link import Disconnected, ResponseFrame
 from cluster.gateway.gatewayd import HANG_SECONDS, STATUS_SECONDS
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.methods import methods
-from cluster.gateway.responses import INTERNAL
 from cluster.ipc.message_types import Tick
 from cluster.ipc.token_limits import TOKEN_BYTES_MAX
 from cluster.ipc.transport import RETRY_MS
 from cluster.runtime import call_counts
 from cluster.runtime.call_counts import BOUNDS_SECONDS, ENDED, LASTED, LASTED_MS, RECEIVED, SENT, STARTED
 from kvorum import errors, wire
-from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import edge
 from native.edge import Batch
@@ -191,94 +188,6 @@ def test_little_is_kept_of_a_token_that_is_too_long(world: World) -> None:
     assert (told.kind, len(told.payload), call.status) == (Kind.TOKEN, TOKEN_BYTES_MAX + 1, told.id)
 
 
-def test_calls_that_require_a_leader_fail_without_one(world: World) -> None:
-    for _ in range(5):
-        world.arrives(Tick())
-    (status,) = world.link.apply
-    assert status.id & INTERNAL
-    world.applied(status, pb.StatusResponse(leader=0).SerializeToString())
-    no_leader = Said(edge.END, errors.NoLeader.code, errors.NoLeader.text.encode())
-    world.event(edge.CALL, CALL, method=Method.RANGE, status=edge.HAS_LEADER)
-    world.event(edge.BEGUN, CALL + 2, method=Method.WATCH, status=edge.HAS_LEADER)
-    assert world.front.said == {}
-    (status,) = world.link.apply[1:]
-    world.applied(status, pb.StatusResponse(leader=0).SerializeToString())
-    assert world.front.said == {CALL: [no_leader], CALL + 2: [no_leader]}
-    world.event(edge.CALL, CALL + 4, method=Method.RANGE)
-    assert world.link.apply[-1].id == CALL + 4, "who doesn't ask for one may read what is here"
-
-
-def test_a_leader_that_was_just_elected_counts(world: World) -> None:
-    """A node that had just started answered puts, and refused watches that require a leader for up to 100 ms."""
-    world.gateway.dispatcher.leader.known = False
-    world.event(edge.BEGUN, CALL, method=Method.WATCH, status=edge.HAS_LEADER)
-    world.event(edge.MESSAGE, CALL, payload=b"a watch")
-    world.event(edge.BEGUN, CALL + 2, method=Method.WATCH, status=edge.HAS_LEADER)
-    world.event(edge.CANCELLED, CALL + 2, status=1)
-    assert world.link.watch == []
-    (status,) = world.link.apply
-    world.applied(status, pb.StatusResponse(leader=7).SerializeToString())
-    assert [(record.id, record.kind) for record in world.link.watch if record.kind != Kind.STREAM_CLOSE] == [
-        (CALL, Kind.STREAM_OPEN),
-        (CALL, Kind.STREAM_MESSAGE),
-    ]
-    assert world.front.said == {}
-    world.event(edge.BEGUN, CALL + 4, method=Method.WATCH, status=edge.HAS_LEADER)
-    assert world.link.watch[-1].id == CALL + 4, "apply isn't asked again"
-
-
-def test_what_waits_for_the_answer_about_a_leader_is_bounded(world: World) -> None:
-    world.gateway.dispatcher.leader.known = False
-    world.event(edge.BEGUN, CALL, method=Method.WATCH, status=edge.HAS_LEADER)
-    for _ in range(WAITING_EVENTS_MAX):
-        world.event(edge.MESSAGE, CALL, payload=b"a watch")
-    too_many = errors.TooManyRequests
-    assert world.front.said == {CALL: [Said(edge.END, too_many.code, too_many.text.encode())]}
-    world.applied(world.link.apply[0], pb.StatusResponse(leader=7).SerializeToString())
-    assert world.link.watch == []
-
-
-def ticks(world: World, count: int) -> None:
-    """So many ticks, during which raft and apply report that there is no leader."""
-    world.link.reports.raft = {"leaderless": 1000}
-    for _ in range(count):
-        world.arrives(Tick())
-        for asked in [record for record in world.link.apply if record.method == Method.STATUS]:
-            world.link.apply.remove(asked)
-            world.applied(asked, pb.StatusResponse(leader=0).SerializeToString())
-
-
-def test_streams_that_need_a_leader_end_when_there_is_none_for_long(world: World) -> None:
-    """After three election timeouts of ten ticks. Streams of every kind that don't need a leader continue."""
-    observe = local("/v3electionpb.Election/Observe")
-    for more, flags in ((0, edge.HAS_LEADER), (100, 0)):
-        world.event(edge.BEGUN, CALL + more, method=Method.WATCH, status=flags)
-        world.event(edge.BEGUN, CALL + more + 2, method=Method.LEASE_KEEP_ALIVE, status=flags)
-        world.event(edge.CALL, CALL + more + 4, method=observe, status=flags)
-    world.event(edge.CALL, CALL + 6, method=local("/v3lockpb.Lock/Lock"), status=edge.HAS_LEADER)  # is no stream
-    ticks(world, 29)
-    assert world.front.said == {}
-    ticks(world, 1)
-    no_leader = [Said(edge.END, errors.NoLeader.code, errors.NoLeader.text.encode())]
-    assert world.front.said == {CALL: no_leader, CALL + 2: no_leader, CALL + 4: no_leader}
-    assert [record.id for record in world.link.watch if record.kind == Kind.STREAM_CLOSE] == [CALL]
-    world.event(edge.BEGUN, CALL + 200, method=Method.WATCH, status=edge.HAS_LEADER)
-    world.applied(world.link.apply.pop(), pb.StatusResponse(leader=0).SerializeToString())
-    assert world.front.said.pop(CALL + 200) == no_leader, "and none begins"
-    ticks(world, 100)
-    assert len(world.front.said) == 3
-
-
-def test_a_short_time_without_a_leader_ends_nothing(world: World) -> None:
-    world.event(edge.BEGUN, CALL, method=Method.WATCH, status=edge.HAS_LEADER)
-    for _ in range(5):
-        ticks(world, 29)
-        world.link.reports.raft = {}
-        world.arrives(Tick())
-        world.applied(world.link.apply.pop(), pb.StatusResponse(leader=7).SerializeToString())
-    assert world.front.said == {}
-
-
 def test_an_apply_process_that_hangs_counts_as_lost(world: World) -> None:
     """It accepts frames and answers none. A client without a deadline once waited for ever."""
     world.event(edge.CALL, CALL, method=Method.RANGE_STREAM)
@@ -288,23 +197,8 @@ def test_an_apply_process_that_hangs_counts_as_lost(world: World) -> None:
     world.arrives(Tick())
     assert Method.PUT in world.front.failed
     assert world.front.said == {CALL: [Said(edge.END, CONNECTION_LOST.code, CONNECTION_LOST.text.encode())]}
-    assert not world.gateway.dispatcher.leader.known
+    assert not world.gateway.dispatcher.has_apply
     assert world.link.reconnected == ["apply"], "so that apply ends the stream when it continues"
-
-
-def test_streams_that_have_ended_need_no_leader(world: World) -> None:
-    """However they end."""
-    for at in range(0, 12, 2):
-        method = Method.LEASE_KEEP_ALIVE if at % 4 else Method.WATCH
-        world.event(edge.BEGUN, CALL + at, method=method, status=edge.HAS_LEADER)
-    for at in (0, 2):
-        world.event(edge.CANCELLED, CALL + at, status=1)
-    world.arrives(WatchFrame(wire.encode(Method.WATCH, Kind.STREAM_CLOSE, 13, CALL + 4, b"why")))
-    world.event(edge.HALF_CLOSED, CALL + 6)
-    assert len(world.gateway.dispatcher.leader) == 2
-    world.event(edge.CANCELLED, CALL + 8, status=1)
-    world.event(edge.CANCELLED, CALL + 10, status=1)
-    assert len(world.gateway.dispatcher.leader) == 0
 
 
 def test_only_one_status_call_is_in_progress(world: World) -> None:
@@ -384,14 +278,15 @@ def test_the_table_has_every_path_once() -> None:
     assert len({one.path for one in table}) == len({one.number for one in table}) == len(table)
 
 
-def test_ticks_are_deferred_until_apply_is_to_be_asked_for_the_leader(world: World) -> None:
+def test_ticks_are_deferred_until_apply_is_to_be_polled(world: World) -> None:
     deferred = []
     while not world.link.apply:
         deferred.append(world.gateway.deferred_ticks)
         world.arrives(Tick())
     assert deferred == [0, 3, 2, 1, 0]
     assert world.gateway.deferred_ticks == 4
-    world.applied(world.link.apply[0], pb.StatusResponse(leader=0).SerializeToString())
+    world.link.reports.raft = {"leader": 0}
+    world.applied(world.link.apply[0], b"")
     assert world.gateway.deferred_ticks == 0
 
 

@@ -13,7 +13,7 @@ SERVING = pb.HealthCheckResponse(status=pb.HealthCheckResponse.SERVING)
 
 def without_leader(method: str, service: str = "") -> list[Said]:
     world = World()
-    world.gateway.dispatcher.leader.known = False
+    world.link.reports.raft = {"leader": 0, "leaderless": 1000}
     request = pb.HealthCheckRequest(service=service).SerializeToString()
     world.event(edge.CALL, CALL, method=local(f"/grpc.health.v1.Health/{method}"), payload=request)
     for _ in range(40):

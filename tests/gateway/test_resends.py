@@ -266,6 +266,7 @@ def test_a_loss_of_the_leader_ends_no_write_with_no_leader(node: Node, client: C
     """That error says that nothing was done."""
     stream = client.call(b"", PATHS["Put"], hasleader="true")
     put = client.at_apply()
+    node.link.reports.raft = {"leader": 0, "leaderless": 1000}
     for _ in range(100):
         node.link.arriving.append(Tick())
         client.turn()

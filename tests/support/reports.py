@@ -12,5 +12,5 @@ class Reports:
 
     def __call__(self):
         if not self.is_raft_silent:
-            self._status = Status(1, 1, 2, 0, **{"out_of_touch": 0, "leaderless": 0, **self.raft})
+            self._status = Status(1, 1, 2, 0, out_of_touch=0, leaderless=0)._replace(**self.raft)
         return self._status, self.apply_trouble

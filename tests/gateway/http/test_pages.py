@@ -35,7 +35,7 @@ def client(world: World) -> Client:
 def test_version(world: World, client: Client) -> None:
     client.get("/version")
     assert json.loads(said(client.got())[1])["etcdcluster"] == "not_decided"
-    world.gateway.dispatcher.check_leader(lambda known: None)
+    world.gateway.dispatcher.poll_apply(lambda: None)
     world.gateway.turn()
     world.applied(world.link.apply[-1], pb.StatusResponse(cluster_version="3.5.0").SerializeToString())
     client.get("/version")
@@ -109,6 +109,7 @@ def test_health_has_a_deadline(world: World, client: Client) -> None:
 
 
 def test_health_without_a_leader(world: World, client: Client) -> None:
+    world.link.reports.raft = {"leader": 0}
     world.gateway.dispatcher.leader.known = False
     client.get("/health")
     alarms(world, "etcdserver: no leader")
@@ -124,7 +125,8 @@ def test_health_without_a_leader(world: World, client: Client) -> None:
 
 
 def test_health_with_a_leader_that_was_just_elected(world: World, client: Client) -> None:
-    """The gateway asks about the leader ten times a second, and once more before it says that there is none."""
+    """The gateway asks apply before it says that there is no leader."""
+    world.link.reports.raft = {"leader": 0}
     world.gateway.dispatcher.leader.known = False
     client.get("/readyz/linearizable_read")
     world.applied(world.link.apply[-1], pb.StatusResponse(leader=7).SerializeToString())
