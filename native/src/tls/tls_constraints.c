@@ -210,33 +210,13 @@ static bool contains(const unsigned char *range, const unsigned char *address, s
     return is_mapped(range, size) == is_mapped(address, size);
 }
 
-static bool contains_range(const unsigned char *outer, const unsigned char *inner, size_t size) {
-    unsigned char last[16];
-    for (size_t i = 0; i < size; i++) last[i] = inner[i] | (unsigned char)~inner[size + i];
-    return contains(outer, inner, size) && contains(outer, last, size);
-}
-
-static int compare_ranges(const GENERAL_SUBTREE *const *a, const GENERAL_SUBTREE *const *b) {
-    const GENERAL_NAME *x = (*a)->base, *y = (*b)->base;
-    if (x->type != GEN_IPADD || y->type != GEN_IPADD) return x->type - y->type;
-    return ASN1_STRING_cmp(x->d.iPAddress, y->d.iPAddress);
-}
-
-/* Go sorts the ranges, drops each that its predecessor contains, and tries only the last one that is not above the
- * address, or else the first. Trying all of them gives another result if a range has bits outside its mask. */
-static bool covers_address(STACK_OF(GENERAL_SUBTREE) *subtrees, struct text address) {
-    sk_GENERAL_SUBTREE_set_cmp_func(subtrees, compare_ranges);
-    sk_GENERAL_SUBTREE_sort(subtrees);
-    const unsigned char *previous = NULL, *chosen = NULL;
+static bool covers_address(const STACK_OF(GENERAL_SUBTREE) *subtrees, struct text address) {
     for (int i = 0; i < sk_GENERAL_SUBTREE_num(subtrees); i++) {
         const GENERAL_NAME *base = sk_GENERAL_SUBTREE_value(subtrees, i)->base;
         if (base->type != GEN_IPADD || text_of(base).size != 2 * address.size) continue;
-        const unsigned char *range = text_of(base).at;
-        if (previous && contains_range(previous, range, address.size)) continue;
-        if (!chosen || memcmp(range, address.at, address.size) <= 0) chosen = range;
-        previous = range;
+        if (contains(text_of(base).at, address.at, address.size)) return true;
     }
-    return chosen && contains(chosen, address.at, address.size);
+    return false;
 }
 
 /* ---- what Go parses */
