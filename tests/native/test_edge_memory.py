@@ -242,11 +242,10 @@ def test_calls_that_only_wait_are_counted_too() -> None:
     with stepped(Limits(memory_max=1_200_000)) as (to, answering):
         modest, greedy = Peer(to, answering), Peer(to, answering)
         modest.echo()
-        for _ in range(2000):
+        for _ in range(3000):  # the size of a stream depends on the version of nghttp2
             greedy.open("/test.Echo/Silent")
             greedy.flush()
-        while not closed_for(answering):
-            answering(to.poll(0))
+        modest.until(lambda: closed_for(answering))
         assert closed_for(answering) == [edge.TOO_MUCH]
         modest.echo()
         assert to.stats()["memory"] < 1_000_000
