@@ -73,8 +73,12 @@ PARTS = (
     ),
     Part(
         "packages",
-        ("test_bundled", "system/operations/test_archive", "system/operations/test_image"),
+        ("test_bundled", *(f"system/operations/test_{name}" for name in ("archive", "image", "shipped_libraries"))),
         (ETCD, PACKAGES[1]),
+        also_runs=(
+            *("native/", "gateway/", "config/", "supervisor/", "kvorum/"),
+            *("system/operations/test_tls_chains", "system/realclients/", "system/security/"),
+        ),
         reads_records=True,
     ),
     Part(
