@@ -169,7 +169,9 @@ def test_a_restarted_member_that_reaches_its_peers_late_ends_no_watch(tmp_path, 
             cluster.stop(follower)
             network.isolate(follower)
             cluster.start(follower, wait=False)
-            time.sleep(6)  # twice the time after which a running member is cut off
+            if kind is PartitionedCluster:  # etcd does not respond yet
+                eventually(lambda: cluster.http(follower, "/version")[0] == 200)
+            time.sleep(5)  # a running member is cut off after 3 s
             network.heal()
 
 
