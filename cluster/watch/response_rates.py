@@ -2,7 +2,7 @@
 
 etcd sends a watcher that keeps up one response for each revision, and programs rely on that. But a response costs the
 gateway and the client several times as much as a further event in it. So revisions are merged while the watchers of a
-range are due more than RESPONSES_PER_SECOND, which is about where etcd's watchers fall behind on a small machine.
+range are due more than RESPONSES_PER_SECOND, whose cost would delay the writes on a small machine.
 
 Each range has its own leaky bucket, so a crowd on one range does not affect the watchers of another. The bucket counts
 the responses that are due, and not those that are sent. A steady overload therefore merges all the time. Pure.
@@ -15,14 +15,16 @@ from typing import Final
 from cluster.watch.range_index import Interval
 from cluster.watch.streams import Bundle
 
-RESPONSES_PER_SECOND = 25_000
+RESPONSES_PER_SECOND = 20_000
 """The rate at which a bucket drains."""
-BURST_RESPONSES = 10_000
-"""The level up to which revisions stay separate, plus BURST_REVISIONS for each watcher.
+BURST_RESPONSES = 2_000
+"""The level up to which revisions stay separate, plus BURST_REVISIONS for each watcher. It covers concurrent writes."""
+BURST_REVISIONS = 32
+DELAY_SECONDS: Final = 0.5
+"""The longest time over which the revisions of one delivery are assumed to have been written.
 
-It covers concurrent writes, and the revisions that accumulate while this process waits for a CPU.
+They accumulate while this process waits for a CPU, and that delay must not look like a higher rate.
 """
-BURST_REVISIONS = 16
 _PRUNE_SECONDS: Final = 1.0
 
 
@@ -38,11 +40,13 @@ class ResponseRates:
 
         `now` is in seconds.
         """
+        earliest = now - DELAY_SECONDS
         if now - self._pruned_at >= _PRUNE_SECONDS:
             self._pruned_at = now
-            self._empty_at = {key: at for key, at in self._empty_at.items() if at > now}
+            self._empty_at = {key: at for key, at in self._empty_at.items() if at > earliest}
         burst = BURST_RESPONSES + BURST_REVISIONS * watchers
-        level = max(self._empty_at.get(interval, now) - now, 0.0) * RESPONSES_PER_SECOND + watchers * revisions
+        empty_at = max(self._empty_at.get(interval, earliest), earliest)
+        level = max((empty_at - now) * RESPONSES_PER_SECOND + watchers * revisions, 0.0)
         # The cap lets merging end soon after an overload, however long that has lasted.
         self._empty_at[interval] = now + min(level, 2.0 * burst) / RESPONSES_PER_SECOND
         return level <= burst

@@ -16,6 +16,7 @@ from cluster.watch import catch_up
 from cluster.watch.catch_up import CatchUp
 from cluster.watch.clients import WatchClients
 from cluster.watch.delivery import Delivery
+from cluster.watch.response_rates import ResponseRates
 from cluster.watch.streams import Parcel, Task
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -39,8 +40,6 @@ LIMITS = {
     "cluster.watch.delivery.BUNDLE_BYTES": (300, 1 << 20),
     "cluster.watch.delivery.DIRECT_WORK": (0, 5, 1024),
     "cluster.watch.delivery.JOINED_BYTES": (50, 1 << 20),
-    "cluster.watch.response_rates.BURST_RESPONSES": (0, 10_000),
-    "cluster.watch.response_rates.BURST_REVISIONS": (0, 16),
     "cluster.watch.streams.BUFFERS_BYTES": (300, 16 << 20),
     "storage.sizes.memory.SIZES.event_ring": (0, 500, 1 << 20),
     "cluster.watch.watchd.BUNDLES_PER_TURN": (1, 200),
@@ -152,6 +151,7 @@ def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     scale_budget(monkeypatch, rng.choice((6000, 60_000, 1 << 30)))
     for name, values in LIMITS.items():
         monkeypatch.setattr(name, rng.choice(values))
+    monkeypatch.setattr(ResponseRates, "admit", lambda *_: rng.random() < 0.7)
     world = Crowd(rng.choice([20, 150, 1 << 20]), progress_ticks=1)
     places = [
         world.open(client, number, native=client > 3) for client in range(1, 6) for number in (1, 2)[: client % 3 + 1]

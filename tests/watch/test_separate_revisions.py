@@ -110,7 +110,7 @@ def test_native_watchers_history_and_long_backlogs_are_merged(count: int) -> Non
 
 def test_only_an_overloaded_range_is_merged_and_only_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(response_rates, "RESPONSES_PER_SECOND", 100)
-    monkeypatch.setattr(response_rates, "BURST_RESPONSES", 20)
+    monkeypatch.setattr(response_rates, "BURST_RESPONSES", 19)
     monkeypatch.setattr(response_rates, "BURST_REVISIONS", 2)
     world = Crowd()
     crowd = [world.create(world.open(client), key=b"a") for client in range(1, 6)]
@@ -128,8 +128,22 @@ def test_only_an_overloaded_range_is_merged_and_only_meanwhile(monkeypatch: pyte
 
     assert sizes_at(20) == [1] * 40
     assert not world.seen["mergeable records"]
-    assert sizes_at(80) == [1] * 4 + [2] * 18
-    assert world.seen["mergeable records"] == 18
-    world.now += 0.6  # the bucket holds at most two bursts of 30
+    assert sizes_at(80) == [1] * 6 + [2] * 17
+    assert world.seen["mergeable records"] == 17
+    world.now += 0.6  # the bucket holds at most two bursts of 29
     assert sizes_at(20) == [1] * 40
     assert revisions(single) == [[revision] for revision in range(2, 122)]
+
+
+def test_a_delay_of_the_watch_process_is_no_overload(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(response_rates, "RESPONSES_PER_SECOND", 100)
+    monkeypatch.setattr(response_rates, "BURST_RESPONSES", 1)
+    monkeypatch.setattr(response_rates, "BURST_REVISIONS", 0)
+    world = Crowd()
+    watch = world.create(world.open(1), key=b"a")
+    world.run()
+    for seconds, count in ((0.1, 1), (0.4, 40), (0.4, 40), (60, 60)):
+        world.now += seconds
+        world.put_all([b"a"] * count)
+        world.run()
+    assert [len(response) for response in revisions(watch)] == [1] * 81 + [60]
