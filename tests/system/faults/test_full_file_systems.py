@@ -6,7 +6,6 @@ btrfs needs new space to overwrite the WAL or a mapped file, so a full disk ends
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
 import signal
 import subprocess
@@ -16,8 +15,10 @@ import threading
 import pytest
 
 import kvorum
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import Exit, lacks_space
 from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Method
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.disk import Disks, small_disk
 from tests.timing import HANG_SECONDS
@@ -29,6 +30,7 @@ VARIANTS = {
     "btrfs": ("btrfs",),
     "btrfs-compressed": ("btrfs", "compress-force=zstd:1"),
     "btrfs-snapshot": ("btrfs",),
+    "btrfs-quota": ("btrfs",),
 }
 NOISE = os.urandom(1 << 20)
 
@@ -40,7 +42,7 @@ def append_until_full(file):
             while True:
                 file.write(NOISE[:size])
         except OSError as error:
-            if error.errno != errno.ENOSPC:
+            if not lacks_space(error):
                 raise
 
 
@@ -124,6 +126,10 @@ def test_a_member_returns_by_itself_with_every_acknowledged_write(tmp_path, vari
         eventually((disk / "data/reserve").exists)
         if variant == "btrfs-snapshot":  # deleting the reserve file then frees nothing
             subprocess.run(["btrfs", "-q", "subvolume", "snapshot", "-r", disk, disk / "snapshot"], check=True)
+        if variant == "btrfs-quota":  # writes then fail with EDQUOT, while `df` shows free space
+            subprocess.run(["btrfs", "quota", "enable", disk], check=True)
+            subprocess.run(["btrfs", "-q", "quota", "rescan", "-W", disk], check=True)
+            subprocess.run(["btrfs", "qgroup", "limit", "220M", disk], check=True)
         written, deleted = set(), set()
         with kept_full(disk):
             for number, key in enumerate(old[:8]):
@@ -139,6 +145,27 @@ def test_a_member_returns_by_itself_with_every_acknowledged_write(tmp_path, vari
         assert cluster.log(0).count("SIGBUS") <= 2, "at most once for each start of the node"
         assert written <= stored(cluster, "new/")
         assert set(old[8:]) <= stored(cluster, "old/") <= set(old) - deleted
+
+
+@pytest.mark.soak
+def test_a_cluster_continues_while_its_leader_s_btrfs_is_full(tmp_path):
+    cluster = Cluster(tmp_path, 3)
+    with (
+        small_disk(cluster.data_dir(0), MEBIBYTES, "btrfs") as disk,
+        cluster,
+        kvorum.client(cluster.endpoints[1:], discover=False, timeout=HANG_SECONDS) as others,
+        kvorum.client(cluster.endpoint(0), discover=False, timeout=1.0) as client,
+    ):
+        target = cluster.request(0, Method.STATUS, pb.StatusRequest()).header.member_id
+        cluster.request(cluster.leader(), Method.MOVE_LEADER, pb.MoveLeaderRequest(targetID=target))
+        keys = {f"new/{number}" for number in range(20)}
+        with kept_full(disk):
+            for key in keys:
+                write_back(disk)
+                eventually(lambda key=key: put(others, key))
+        check_recovery(cluster, client)
+        client.timeout = HANG_SECONDS
+        assert {kv.key.decode() for kv in client.get_prefix_response("new/").kvs} == keys
 
 
 @pytest.mark.soak
