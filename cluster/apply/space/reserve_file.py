@@ -17,10 +17,11 @@ import os
 from pathlib import Path
 
 from cluster.runtime import log
-from kvorum._shared.filesystem import exists
+from kvorum._shared.filesystem import exists, free_bytes
 from native import segments
 from storage.log.wal import node_segment_bytes
 from storage.sizes.disk import SEGMENT_BYTES, DiskSizes
+from storage.sizes.measuring import refresh_free_space
 
 FILL_BYTES = 1 << 20
 """How many random bytes one call of `hold` writes."""
@@ -72,16 +73,26 @@ class ReserveFile:
         The empty file stays, and tells a restarted process that the space must be taken back.
         """
         log.info(f"lending the {self.file_bytes >> 20} MiB of {self._path} to a defragmentation")
+        free = free_bytes(self._path.parent)
         self._path.write_bytes(b"")
+        self._show_freed_space(free)
         self.held = False
         self.is_lent = True
 
     def release(self) -> None:
-        if self.held:
-            log.warn(f"the disk is full: using the {self.file_bytes >> 20} MiB of {self._path} to free more")
+        free = free_bytes(self._path.parent)
+        was_held = self.held
         self._path.unlink(missing_ok=True)
+        if was_held:
+            log.warn(f"the disk is full: using the {self.file_bytes >> 20} MiB of {self._path} to free more")
+            self._show_freed_space(free)
         self.held = False
         self.is_lent = False
+
+    def _show_freed_space(self, free_before: int) -> None:
+        """Make the file system report the file's space as free, so that the work that needs it does not wait."""
+        if free_bytes(self._path.parent) < free_before + self.file_bytes // 2:
+            refresh_free_space(self._path.parent)
 
     def _allocate(self, fd: int) -> bool:
         """Allocate the whole file. Returns whether that has reserved its space; if not, the file is empty again."""
