@@ -45,6 +45,7 @@ class Case(NamedTuple):
     is_defragmented: bool
     restarts: bool
     has_lease: bool
+    file_system: str = "tmpfs"
 
 
 def random_case(seed):
@@ -109,13 +110,14 @@ def free_bytes(disk):
 def take(disk, size):
     """Let another program take this much more space, or all that is left."""
     with open(disk / "application.log", "ab") as file:
-        while left := min(size, free_bytes(disk)):
+        while size := min(size, free_bytes(disk)):
             try:
-                os.posix_fallocate(file.fileno(), file.tell(), left)
+                os.posix_fallocate(file.fileno(), file.tell(), size)
                 return
             except OSError as error:
-                if error.errno != errno.ENOSPC:  # otherwise the member has taken some of it meanwhile
+                if error.errno != errno.ENOSPC:
                     raise
+                size = max(0, size - (64 << 10))  # the member has taken some, or the file system keeps it for itself
 
 
 def follow_the_manual(cluster):
@@ -142,7 +144,7 @@ def check(case, directory):
     cluster = Cluster(directory, 1)
     reserve_bytes = DiskSizes(case.mebibytes << 20).reserve_bytes
     with (
-        small_disk(cluster.data_dir(0), case.mebibytes) as disk,
+        small_disk(cluster.data_dir(0), case.mebibytes, case.file_system) as disk,
         cluster,
         kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client,
     ):
@@ -182,6 +184,15 @@ def check(case, directory):
 @pytest.mark.parametrize("seed", [*range(24), 57007517654, 312184196985, 26640568009, 197321550878])
 def test_the_remedy_frees_space_and_writes_work_again(tmp_path, seed):
     check(random_case(seed), tmp_path)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("file_system", ["xfs", "btrfs"])
+def test_the_remedy_on_other_file_systems(tmp_path, file_system, seed):
+    """mkfs.xfs needs 300 MB, and both keep a part of the volume for themselves."""
+    case = random_case(seed)
+    check(case._replace(file_system=file_system, mebibytes=case.mebibytes + 144), tmp_path)
 
 
 @pytest.mark.soak
