@@ -22,6 +22,7 @@ and file (cluster/config/node.py). The exit codes are those in cluster/runtime/e
 from __future__ import annotations
 
 import argparse
+import codecs
 import errno
 import io
 import os
@@ -98,12 +99,22 @@ def _run(arguments: dict[str, Any]) -> int:
         return int(run(arguments))
     if sys.stdout is None:
         raise ConfigError("standard output is closed. To discard it, redirect it to /dev/null")
-    if isinstance(sys.stdout, io.TextIOWrapper):  # as on standard error: the locale may lack a character of a name
-        sys.stdout.reconfigure(errors="backslashreplace")
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        codecs.register_error("kvorum.output", _bytes_or_escapes)
+        sys.stdout.reconfigure(errors="kvorum.output")
     with progress.logged():
         code = run(arguments)
     sys.stdout.flush()
     return int(code)
+
+
+def _bytes_or_escapes(error: UnicodeError) -> tuple[str | bytes, int]:
+    """Encode text that the locale lacks: a path as its original bytes, so it can be pasted, and the rest as escapes."""
+    assert isinstance(error, UnicodeEncodeError)
+    try:
+        return codecs.lookup_error("surrogateescape")(error)
+    except UnicodeError:
+        return codecs.backslashreplace_errors(error)
 
 
 def _for_argparse(words: Sequence[str]) -> list[str]:

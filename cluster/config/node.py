@@ -253,7 +253,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
     get = {name: values.get(name, default) for name, default in defaults.items()}.__getitem__  # value or default
     name = _name(get("name"))
     data_dir = os.path.abspath(get("data-dir") or data_names.default_names(name)[0])
-    _check_paths({**values, "data-dir": data_dir})
+    _check_encodable({**values, "data-dir": data_dir})
     wal_dir = os.path.abspath(get("wal-dir")) if get("wal-dir") else os.path.join(data_dir, "wal")
 
     urls = addresses.resolve(get)
@@ -365,9 +365,13 @@ def _name(name: str) -> str:
     return name
 
 
-def _check_paths(values: Mapping[str, str]) -> None:
-    """Raise ConfigError for a path that cannot be written in the locale's encoding, which file names have."""
-    for name in (setting.name for setting in SETTINGS if setting.metavar in ("FILE", "DIR")):
+def _check_encodable(values: Mapping[str, str]) -> None:
+    """Raise ConfigError for a name or a path that cannot be written in the locale's encoding.
+
+    File names have that encoding, and so has the environment, which passes the name to the node's processes.
+    """
+    names = [setting.name for setting in SETTINGS if setting.metavar in ("FILE", "DIR", "SOURCE", "URLS")]
+    for name in ("name", *names, "log-outputs", "auth-token"):
         try:
             os.fsencode(values.get(name, ""))
         except UnicodeEncodeError:

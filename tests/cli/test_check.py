@@ -1,5 +1,6 @@
 """`kvorum node --check`."""
 
+import io
 import os
 import socket
 import subprocess
@@ -14,6 +15,7 @@ from cluster.certificates import issuing
 from cluster.cli import check
 from cluster.cli.main import main
 from cluster.config import curve, node
+from cluster.config.settings import ConfigError
 from cluster.datadir.data_dir import DataDir
 from cluster.runtime import memory_limit
 from tests.native.tls_cases import revocations
@@ -81,19 +83,40 @@ def test_the_command_starts_no_node(monkeypatch, capsys):
 
 
 @pytest.mark.parametrize(
-    ("setting", "code", "text"),
+    ("locale", "code", "text"),
     [
-        ('data-dir = "data"', 0, "the configuration of n\\xe9 is valid"),
-        ("", 64, "n\\xe9.kvorum': the locale lacks one of these characters. Set LC_ALL=C.UTF-8"),
+        ("C", 64, "--name 'n\\xe9': the locale lacks one of these characters. Set LC_ALL=C.UTF-8"),
+        ("C.UTF-8", 0, "the configuration of né is valid"),
     ],
 )
-def test_an_accent_under_an_ascii_locale(setting, code, text):
-    Path("kvorum.toml").write_bytes(f'name = "né"\n{setting}\n'.encode())
+def test_an_accent_in_the_name_needs_a_locale_that_has_it(locale, code, text):
+    Path("kvorum.toml").write_bytes('name = "né"\ndata-dir = "data"\n'.encode())
     command = [sys.executable, "-m", "cluster.cli.main", "node", "--check", "--config-file", "kvorum.toml"]
-    ascii_locale = os.environ | {"LC_ALL": "C", "PYTHONUTF8": "0"}
-    done = subprocess.run(command, env=ascii_locale, capture_output=True, text=True)
+    environment = os.environ | {"LC_ALL": locale, "PYTHONUTF8": "0"}
+    done = subprocess.run(command, env=environment, capture_output=True, encoding="utf-8")
     assert done.returncode == code
     assert text in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        {"data-dir": "é"},
+        {"listen-client-urls": "unix://é:0"},
+        {"log-outputs": "stderr,é.log"},
+        {"auth-token": "jwt,pub-key=é.pem,sign-method=RS256"},
+        {"initial-backup": "é.db"},
+    ],
+)
+def test_a_path_inside_a_setting_must_fit_the_locale_too(monkeypatch, setting):
+    monkeypatch.setattr(os, "fsencode", lambda path: os.fspath(path).encode("ascii"))
+    with pytest.raises(ConfigError, match="the locale lacks"):
+        node.resolve(SETTINGS | setting)
+
+
+def test_a_path_that_the_locale_cannot_decode_is_printed_as_given(capfdbinary):
+    assert main(["keygen", os.fsdecode(b"cl\xe9")]) == 0
+    assert b"cl\xe9.key is public" in capfdbinary.readouterr().out
 
 
 def test_a_locked_directory_and_a_port_in_use_are_no_errors(capsys):
@@ -213,3 +236,10 @@ def test_a_shortage_of_memory_is_printed(monkeypatch, capsys):
     monkeypatch.setattr(memory_limit, "fit", lambda config: memory_limit.Limit(1 << 20, "a cgroup's"))
     assert checked({}) == 0
     assert "kvorum: warning: 1 MiB of memory" in capsys.readouterr().err
+
+
+def test_output_escapes_a_character_that_the_locale_lacks(monkeypatch):
+    output = io.BytesIO()
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(output, encoding="ascii"))
+    assert main(["keygen", "clé"]) == 0
+    assert b"cl\\xe9.key is public" in output.getvalue()
