@@ -1,7 +1,7 @@
 """Announces the addresses of the gateway's clients to apply or watch (cluster/ipc/origins.py).
 
 A connection is announced before its first calls, and its closing after its last calls. These records never trigger a
-frame; they are sent with other records. Few accumulate for apply, because the dispatcher's leader checks send frames
+frame; they are sent with other records. Few accumulate for apply, because the gateway's status calls send frames
 regularly. Watch can go days without a frame, so connections that closed without opening a stream are dropped from its
 queue. After the process restarts, all open connections are announced again. Pure.
 """

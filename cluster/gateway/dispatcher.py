@@ -16,6 +16,7 @@ A *token slot* is a number under which apply or watch keeps a client's auth toke
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 
 from google.protobuf.message import DecodeError
@@ -85,6 +86,7 @@ class Dispatcher:
         self.watches = WatchStreams(outgoing, self.internal, self.responses, clock)
         self._local_services = LocalServices(self.responses, self.concurrency, self.snapshots)
         self._waiting: dict[int, _WaitingCall] = {}
+        self._range_deadlines: deque[tuple[int, int]] = deque()  # tick and id; the call may no longer wait
         self._ranges: dict[int, None] = {}
         self._forwarded: dict[int, tuple[int, int]] = {}  # by JSON call: the method and id of its call to apply
 
@@ -118,6 +120,8 @@ class Dispatcher:
 
     def _wait_for_leader(self, id: int, method: int, payload: bytes, flags: int, token: bytes) -> None:
         self._waiting[id] = _WaitingCall(lambda: self._begin_call(id, method, payload, flags, token))
+        if method == Method.RANGE:
+            self._range_deadlines.append((self.leader.range_deadline, id))
 
     def _fail(self, id: int, error: errors.KvorumError) -> None:
         self.responses.end(id, error.code, error.text)
@@ -278,8 +282,8 @@ class Dispatcher:
         """Clean up after `process` ("apply" or "watch") has exited or hangs.
 
         The records that are queued for it are dropped, and its token slots are reset. For watch, all watch streams end.
-        For apply, the RangeStream calls and the calls that this process has made, such as those for JSON clients, fail
-        with "connection lost", and the clients' unread bytes are reported again.
+        For apply, the RangeStream calls, the calls that wait for a leader and the calls that this process has made,
+        such as those for JSON clients, fail with "connection lost", and the clients' unread bytes are reported again.
 
         Other gRPC calls to apply are tracked only by the edge. The caller must fail them there.
         """
@@ -293,6 +297,8 @@ class Dispatcher:
             self.backlogs.report_again()
             for id in failed:
                 self.responses.end(id, CONNECTION_LOST.code, CONNECTION_LOST.text)
+            # The edge fails the waiting calls with the others, so they must never begin.
+            self._end_streams(list(self._waiting), CONNECTION_LOST)
         self.internal.on_lost(process)
 
     def poll_apply(self, on_response: Callable[[], object]) -> None:
@@ -315,6 +321,7 @@ class Dispatcher:
             self._begin_waiting_calls()
         elif not self.leader.is_expected:
             self._fail_waiting_calls()
+        self._fail_overdue_ranges()
         if self.leader.ends_streams:
             self._end_streams(self.leader.pop_all(), errors.NoLeader())
 
@@ -325,6 +332,12 @@ class Dispatcher:
                 call.begin()
                 if call.is_blocked:
                     self.on_blocked(id, True)
+
+    def _fail_overdue_ranges(self) -> None:
+        while self._range_deadlines and self._range_deadlines[0][0] <= self.leader.now:
+            _, id = self._range_deadlines.popleft()
+            if id in self._waiting:
+                self._end_streams([id], errors.NoLeader())
 
     def _fail_waiting_calls(self) -> None:
         """Fail the calls that wait for a leader with "no leader", which tells their clients that nothing was done."""

@@ -14,6 +14,9 @@ port at once, and notices a crashed leader at once, just when that leader's clie
 A member is *starting* while its raft process has had no contact with a leader, for at most START_SECONDS plus
 START_ELECTIONS election timeouts. Further restarts of raft do not extend that time.
 
+A Range waits for at most one election timeout. etcd's Go client then repeats it at the next member, whereas a longer
+wait at a member that has started in a partition would use up its deadline.
+
 The decision rests on raft's report in shared memory, so a restart of apply does not look like a lost leader. Pure.
 """
 
@@ -38,6 +41,7 @@ class HasLeader:
         self._election_ticks = election_ticks
         self._start_ticks = round(START_SECONDS / tick_seconds) + START_ELECTIONS * election_ticks
         self._started_at: int | None = None  # the tick at which raft first reported that it has had no contact
+        self.now = 0
         self.known = True
         """Whether this member knows a leader."""
         self.is_expected = False
@@ -48,6 +52,7 @@ class HasLeader:
 
     def update(self, now: int, status: Status, availability: Availability) -> None:
         """Compute the attributes from raft's last report. `now` is the tick of this process."""
+        self.now = now
         is_starting = self._update_start(now, status)
         is_just_lost = status.leaderless < self._election_ticks and not availability.is_raft_silent
         self.known = status.leader != 0
@@ -64,6 +69,11 @@ class HasLeader:
         if self._started_at is None:
             self._started_at = now
         return max(now - self._started_at, status.age) < self._start_ticks
+
+    @property
+    def range_deadline(self) -> int:
+        """The tick until which a Range that arrives now can wait for a leader."""
+        return self.now + self._election_ticks
 
     def awaits_leader(self, stream: int) -> bool:
         """Whether the stream requires a leader, and it is too early to report that there is none."""

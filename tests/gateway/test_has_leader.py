@@ -6,6 +6,7 @@ import pytest
 
 from cluster.gateway.gateway_link import Disconnected, WatchFrame
 from cluster.gateway.has_leader import HasLeader
+from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.ipc.message_types import BEHIND, NEVER_IN_TOUCH, Status, Tick
 from cluster.serving.availability import Availability
 from kvorum import errors, wire
@@ -141,6 +142,27 @@ def test_a_restart_of_apply_is_no_loss_of_the_leader(world: World) -> None:
     world.arrives(Tick())
     world.arrives(Disconnected("apply"))
     assert NO_LEADER not in world.front.said.values()
+
+
+def test_a_call_that_fails_with_the_loss_of_apply_never_begins(world: World) -> None:
+    start_raft(world, range(1))
+    world.event(edge.CALL, PUT, method=Method.PUT, status=edge.HAS_LEADER)
+    world.arrives(Disconnected("apply"))
+    tick(world)
+    assert not puts(world)
+    assert world.front.said[PUT] == [Said(edge.END, CONNECTION_LOST.code, CONNECTION_LOST.text.encode())]
+
+
+def test_each_range_waits_for_one_election_timeout_of_a_start(world: World) -> None:
+    start_raft(world, range(20))
+    world.event(edge.CALL, CALL, method=Method.RANGE, status=edge.HAS_LEADER)
+    start_raft(world, range(20, 29))
+    world.event(edge.CALL, CALL + 2, method=Method.RANGE, status=edge.HAS_LEADER)
+    assert world.front.said == {}
+    start_raft(world, range(29, 30))
+    tick(world)
+    assert world.front.said == {CALL: NO_LEADER}
+    assert [record.id for record in world.link.apply] == [CALL + 2]
 
 
 def test_a_waiting_call_can_be_cancelled_or_paused(world: World) -> None:

@@ -35,7 +35,7 @@ RECONNECT_AT_ONCE = [
 ]
 WATCH = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")).SerializeToString()
 RENEWAL = pb.LeaseKeepAliveRequest(ID=9).SerializeToString()
-RANGE = pb.RangeRequest(key=b"k", serializable=True).SerializeToString()
+MEMBER_LIST = "/etcdserverpb.Cluster/MemberList"
 
 
 class Prober:
@@ -57,9 +57,9 @@ class Prober:
 
     def read(self):
         try:
-            self._channel.unary_unary("/etcdserverpb.KV/Range")(RANGE, metadata=REQUIRE, timeout=1)
+            self._channel.unary_unary(MEMBER_LIST)(b"", metadata=REQUIRE, timeout=1)
         except grpc.RpcError as error:
-            self.failures.add(("KV/Range", error.details()))
+            self.failures.add((MEMBER_LIST, error.details()))
 
 
 @contextlib.contextmanager
@@ -189,8 +189,8 @@ def test_a_member_that_starts_without_a_quorum_says_so(tmp_path):
         command = [etcd_build.program("etcdctl"), f"--endpoints={cluster.gateway(0)}", "watch", "k"]
         watch = threads.submit(subprocess.run, command, capture_output=True, text=True, timeout=HANG_SECONDS)
         with grpc.insecure_channel(cluster.gateway(0), RECONNECT_AT_ONCE) as channel:
-            read = channel.unary_unary("/etcdserverpb.KV/Range")
-            error = read.future(RANGE, metadata=REQUIRE, timeout=HANG_SECONDS, wait_for_ready=True).exception()
+            read = channel.unary_unary(MEMBER_LIST)
+            error = read.future(b"", metadata=REQUIRE, timeout=HANG_SECONDS, wait_for_ready=True).exception()
         assert error.details() == errors.NoLeader.text
         assert errors.NoLeader.text in watch.result().stderr
         bound = START_SECONDS + START_ELECTIONS * 0.5
