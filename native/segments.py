@@ -112,6 +112,7 @@ class Segment(NamedTuple):
     hard: the hard state, as (term, vote, commit).
     oldest: the sequence number of the oldest segment that the log still needs.
     base: the offset up to which the file had been synced when its newest record was written.
+    unconfirmed: the bytes from `base` to `end`, as they were checked. Empty if the next segment confirms them.
     chain: the checksum over the checksums of all records.
     dirty: the offset at which the records of a torn write after `end` end; 0 if there are none.
     """
@@ -125,6 +126,7 @@ class Segment(NamedTuple):
     hard: tuple[int, int, int]
     oldest: int
     base: int
+    unconfirmed: bytes
     chain: int
     dirty: int
 
@@ -301,7 +303,8 @@ class _Reader:
             if verdict < 0:
                 raise MemoryError
             if verdict in (lib.WAL_CLEAN, lib.WAL_TORN):
-                return _segment(path, header, scan)
+                unconfirmed = b"" if limit else ffi.buffer(bytes_)[scan.base : scan.end]
+                return _segment(path, header, scan, unconfirmed)
             return Damaged(path, scan.end, _describe(verdict, scan, limit))
         finally:
             lib.wal_scan_free(scan)
@@ -336,7 +339,7 @@ def _hard(raw: Any) -> tuple[int, int, int]:
     return raw.term, raw.vote, raw.commit
 
 
-def _segment(path: Path, header: Header, scan: Any) -> Segment:
+def _segment(path: Path, header: Header, scan: Any, unconfirmed: bytes) -> Segment:
     offsets: array[int] = array("I")
     if scan.place_count:
         offsets.frombytes(ffi.buffer(scan.places, scan.place_count * offsets.itemsize))
@@ -356,6 +359,7 @@ def _segment(path: Path, header: Header, scan: Any) -> Segment:
         _hard(scan.hard),
         scan.oldest,
         scan.base,
+        unconfirmed,
         scan.chain,
         scan.dirty,
     )

@@ -243,7 +243,11 @@ class WriteAheadLog:
             start.last_index, start.last_term = last.last
         start.hard.term, start.hard.vote, start.hard.commit = hard
         error = ffi.new("int *")
-        with ffi.new("uint64_t[]", spares) as numbers:  # keeps the memory until the call has ended
+        with (  # keeps the memory until the call has ended
+            ffi.new("uint64_t[]", spares) as numbers,
+            _from_buffer(_BYTES, last.unconfirmed if last else b"") as unconfirmed,
+        ):
+            start.unconfirmed = unconfirmed
             start.spares = numbers
             start.spare_count = len(spares)
             writer = lib.wal_open(lock, start, error)

@@ -12,7 +12,7 @@ import pytest
 from native import segments
 from storage.log.wal import WalFailed, sync_names_above
 
-from .disk import CREATE, RENAME, SYNC, Disk, Nth, Op, watched
+from .disk import CREATE, REMOVE, RENAME, SYNC, Disk, Nth, Op, watched
 from .logs import entries, open_journal, recover
 
 
@@ -40,6 +40,33 @@ def test_released_segments_stay_until_the_release_is_durable(tmp_path: Path) -> 
     assert recover(directory).entries == tuple(entries(1, 80))
     assert recover(with_release).entries[-1].index == 80
     assert len(segments.listing(with_release).segments) == 1
+
+
+def test_recovered_entries_are_durable_although_their_pages_are_evicted_during_the_opening(tmp_path: Path) -> None:
+    """A failed sync leaves clean pages that the disk never got. Once they are evicted, the file has its old bytes."""
+
+    def evict(op: Op) -> int:
+        if op.kind == REMOVE:  # the writer's first step, after the reader has finished
+            segment.write_bytes(on_disk)
+        return 0
+
+    directory = tmp_path / "wal"
+    with watched(Disk(lambda op: errno.ENOSPC if op.kind == SYNC and is_full else 0)):
+        is_full = False
+        journal, _ = open_journal(directory)
+        journal.append(None, entries(1, 2))
+        journal.wait_idle()
+        (segment,) = directory.glob("*.wal")
+        on_disk = segment.read_bytes()
+        is_full = True
+        journal.append(None, entries(3, 2))
+        with pytest.raises(WalFailed):
+            journal.close()
+    with watched(Disk(evict)):
+        journal, recovered = open_journal(directory)
+        journal.close()
+    assert recovered.last_index == 4
+    assert recover(directory).entries == tuple(entries(1, 4))
 
 
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT])

@@ -72,9 +72,10 @@ static uint8_t *load(uint64_t sequence, size_t *size) {
 static struct wal *reopen(uint64_t newest, int *error) {
     struct wal_start start = {
         .cluster_id = 1, .member_id = 2, .log_id = 0xFEEDFACECAFEBEEF, .capacity = CAPACITY, .next_spare = 1000};
+    uint8_t *bytes = NULL;
     if (newest) {
         size_t size;
-        uint8_t *bytes = load(newest, &size);
+        bytes = load(newest, &size);
         CHECK(bytes);
         struct wal_header header;
         struct wal_scan scan;
@@ -86,6 +87,7 @@ static struct wal *reopen(uint64_t newest, int *error) {
         start.end = scan.end;
         start.dirty = scan.dirty;
         start.base = scan.base;
+        start.unconfirmed = bytes + scan.base;
         start.chain = scan.chain;
         start.oldest = scan.oldest;
         start.last_index = scan.last_index;
@@ -93,9 +95,10 @@ static struct wal *reopen(uint64_t newest, int *error) {
         start.hard = scan.hard;
         start.next_spare = 1000 * newest;
         wal_scan_free(&scan);
-        free(bytes);
     }
-    return wal_open(dir, &start, error);
+    struct wal *w = wal_open(dir, &start, error);
+    free(bytes);
+    return w;
 }
 
 static uint64_t newest(void) {

@@ -54,33 +54,16 @@ int wal_wait_idle(struct wal *w) {
     return error;
 }
 
-/* Write [from, to) of the file again as it is. After a failed sync the kernel may mark pages as clean that the disk
- * never got, and another sync would skip them. So the part that no later record confirms is made dirty again. The same
- * bytes go to the same places, so a crash in between changes nothing. */
-static int write_again(const struct wal_file *file, uint32_t from, uint32_t to) {
-    uint8_t *bytes = malloc(WAL_ZERO_BYTES);
-    int error = bytes ? 0 : ENOMEM;
-    while (!error && from < to) {
-        size_t part = to - from < WAL_ZERO_BYTES ? to - from : WAL_ZERO_BYTES;
-        ssize_t got = pread(file->fd, bytes, part, from);
-        if (got < 0 && errno == EINTR) continue;
-        if (got <= 0) {
-            error = got < 0 ? errno : EIO;
-            break;
-        }
-        error = wal_io_write(file, bytes, (size_t)got, from);
-        from += (uint32_t)got;
-    }
-    free(bytes);
-    return error;
-}
-
 /* Continue in the last segment. First wipe, durably, everything behind its end that could still be read as its records:
  * new records may be shorter, and the old ones must not follow them.
  *
  * A crash during the wiping is harmless. It changes nothing before the end. Any of the wiped sectors may be zero or
  * not, which makes no new valid record. The remaining records have bases at or before the end, like all of the torn
- * group. So the next opening finds the same end, and wipes again. */
+ * group. So the next opening finds the same end, and wipes again.
+ *
+ * Then write the records that no later one confirms again. After a failed sync the kernel may mark pages as clean that
+ * the disk never got, and another sync would skip them. It may also evict them at any moment, so the bytes come from
+ * the reader, and not from the file. The same bytes go to the same places, so a crash in between changes nothing. */
 static int take_up(struct wal *w, const struct wal_start *start) {
     char name[WAL_NAME_BYTES];
     wal_name_segment(name, start->sequence);
@@ -93,7 +76,7 @@ static int take_up(struct wal *w, const struct wal_start *start) {
         error = wal_io_write(&w->file, wal_zeros, part, at);
         at += part;
     }
-    if (!error) error = write_again(&w->file, start->base, start->end);
+    if (!error) error = wal_io_write(&w->file, start->unconfirmed, start->end - start->base, start->base);
     if (!error) error = wal_io_sync(&w->file);
     if (!error) error = wal_io_sync_dir(w->dir);
     w->fill_sequence = w->sequence = start->sequence;

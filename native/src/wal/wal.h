@@ -155,6 +155,7 @@ struct wal_start {
                                          so many bytes are free in the current one */
     uint64_t sequence;                /* the last segment; 0: there is none, begin a log */
     uint32_t last_capacity, end, dirty, base, chain;
+    const uint8_t *unconfirmed;       /* the bytes from `base` to `end` that the reader has checked */
     uint64_t oldest, last_index, last_term;
     struct wal_hard hard;
     const uint64_t *spares;           /* numbers of ready spare files */
