@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
+import mmap
 import os
 import shutil
 from pathlib import Path
@@ -67,6 +69,30 @@ def test_recovered_entries_are_durable_although_their_pages_are_evicted_during_t
         journal.close()
     assert recovered.last_index == 4
     assert recover(directory).entries == tuple(entries(1, 4))
+
+
+def is_last_page_cached(fd: int) -> bool:
+    state = ctypes.c_ubyte()
+    with mmap.mmap(fd, mmap.PAGESIZE, offset=os.fstat(fd).st_size - mmap.PAGESIZE) as page:
+        size = ctypes.c_size_t(mmap.PAGESIZE)
+        assert ctypes.CDLL(None).mincore(ctypes.byref(ctypes.c_char.from_buffer(page)), size, ctypes.byref(state)) == 0
+    return bool(state.value & 1)
+
+
+def test_failed_sync_evicts_the_clean_pages_of_the_segment(tmp_path_factory: pytest.TempPathFactory) -> None:
+    directory = tmp_path_factory.mktemp("wal")  # `tmp_path` is in memory
+    with watched(Disk(lambda op: errno.ENOSPC if op.kind == SYNC and is_full else 0, keep_data=False)):
+        is_full = False
+        journal, _ = open_journal(directory, 4 << 20)
+        journal.wait_idle()
+        is_full = True
+        journal.append(None, entries(1, 1))
+        with pytest.raises(WalFailed):
+            journal.close()
+    with open(max(directory.glob("*.wal")), "r+b") as segment:
+        was_cached = is_last_page_cached(segment.fileno())
+        os.posix_fadvise(segment.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        assert not was_cached or is_last_page_cached(segment.fileno()), "only a tmpfs keeps its pages"
 
 
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT])

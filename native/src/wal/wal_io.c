@@ -62,6 +62,7 @@ int wal_io_sync(const struct wal_file *file) {
         error = ask(WAL_OP_SYNC, file->name, NULL, 0, 0, NULL);
         if (!error && fdatasync(file->fd) != 0) error = errno;
     } while (error == EINTR);
+    if (error) (void)posix_fadvise(file->fd, 0, 0, POSIX_FADV_DONTNEED);
     return error;
 }
 

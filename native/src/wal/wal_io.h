@@ -23,6 +23,9 @@ int wal_io_open(int dir, const char *name, int create, struct wal_file *file);
 int wal_io_allocate(const struct wal_file *file, uint64_t size);
 
 int wal_io_write(const struct wal_file *file, const void *data, uint64_t length, uint64_t offset);
+
+/* A failure also evicts the file's clean pages, because the disk may never have got them. Otherwise the next opening
+ * could see a torn tail as wiped although its records are still on the disk. */
 int wal_io_sync(const struct wal_file *file);
 
 /* Wait for the writeback that the last call has started, and start that of newer data. Nothing becomes durable. */
