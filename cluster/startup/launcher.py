@@ -14,9 +14,9 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from cluster.config.node import NodeConfig
-from cluster.datadir.data_dir import lock_process
+from cluster.datadir.data_dir import UnusableDataDir, lock_process
 from cluster.runtime import log, systemd
-from cluster.runtime.exits import Exit, describe
+from cluster.runtime.exits import Exit, describe, lacks_space
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.spawning import spawn
 
@@ -53,14 +53,18 @@ class NodeEnds(Exception):
 
 
 def run(job: Job, config: NodeConfig, environment: Mapping[str, str]) -> None:
-    """Run `job`, and wait for it to end. Raises NodeEnds unless it has succeeded and the start can continue."""
+    """Run `job`, and wait for it to end. Raises NodeEnds unless it has succeeded and the start can continue, or
+    UnusableDataDir if there is no space to start it."""
     logging = log.settings(config.log_level, config.log_format, config.log_outputs)
     try:
         with _node_json(config, environment) as node_json:
             process = _spawn(job, config, node_json, {**environment, **logging})
             is_stopped = _wait(process)
     except OSError as error:
-        log.error(f"cannot start {job.what}: {error}")
+        problem = f"cannot start {job.what}: {error}"
+        if lacks_space(error):
+            raise UnusableDataDir(Exit.NO_SPACE, problem) from error
+        log.error(problem)
         raise NodeEnds(1) from error  # retryable: the lock or the resource may become free
     if is_stopped:
         raise NodeEnds(0)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import errno
 import os
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from cluster.datadir.unusable import UnusableDataDir, cannot_write
 from cluster.runtime.exits import Exit
-from cluster.startup import space_wait
+from cluster.startup import launcher, space_wait
 
 
 @pytest.fixture(autouse=True)
@@ -38,3 +38,11 @@ def test_a_failed_disk_or_a_stop_ends_the_wait(number, is_stopping, code):
     with pytest.raises(UnusableDataDir) as raised:
         space_wait.retry(Mock(side_effect=[failure(number), "done"]), lambda: is_stopping)
     assert raised.value.code is code
+
+
+def test_a_job_that_lacks_space_to_start_is_reported_once(monkeypatch, capfd):
+    full = OSError(errno.ENOSPC, "full")
+    monkeypatch.setattr(launcher, "_spawn", Mock(side_effect=[full, full, Mock(returncode=0)]))
+    space_wait.retry(lambda: launcher.run(launcher.MIGRATION, MagicMock(), {}))
+    (line,) = capfd.readouterr().err.splitlines()
+    assert line.endswith(f"waiting for disk space: cannot start {launcher.MIGRATION.what}: {full}")
