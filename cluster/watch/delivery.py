@@ -23,7 +23,8 @@ no client has a task. A small event therefore does not wait for a step of each b
 
 A gateway's watcher *keeps up* while it is synced, or has fallen behind by at most BACKLOG_REVISIONS. As from etcd, it
 then gets a separate response for each revision, unless its range is overloaded (cluster/watch/response_rates.py). All
-other watchers get a parcel in as few responses as possible.
+other watchers get a parcel in as few responses as possible, with `head` in the header. A watcher's headers never go
+back, since clients take that for a restored cluster. So the revisions up to that `head` stay merged.
 
 Queued parcels count against the memory budget. A bundle without room leaves its scan, and its watchers catch up when
 their client has worked off its tasks. So a client that doesn't read, or that has more watchers than its share of the
@@ -278,7 +279,7 @@ class Delivery:
                 parcels = separate if is_separate else merged
                 parcel = parcels.get(spec)
                 if parcel is None:
-                    parcel = parcels[spec] = _parcel(spec, matching, scan.position + 1, covered, header)
+                    parcel = parcels[spec] = _parcel(spec, matching, scan.position + 1, covered, self.head, header)
                     if is_separate:
                         parcel.header_of = self._header_of
                     if tombstones:
@@ -390,6 +391,8 @@ class Delivery:
         if watcher.next > parcel.covered:
             return True
         watcher.next = max(watcher.next, parcel.first)
+        if parcel.header_of is None:
+            watcher.reported = parcel.head
         if not self._is_whole(watcher, parcel):
             return self._send_in_parts(watcher, parcel)
         return self._send_whole(watcher, parcel) or self._on_parcel_refused(watcher, parcel)
@@ -398,8 +401,11 @@ class Delivery:
         """Whether the watcher gets the whole parcel at once."""
         if parcel.large or watcher.next > parcel.changes[0].revision or parcel.size > self.response_bytes_max:
             return False
-        size = parcel.responses_bytes if watcher.stream.accepts_shared else len(parcel.events)
-        return size <= self.response_bytes_max
+        if not watcher.stream.accepts_shared:
+            return len(parcel.events) <= self.response_bytes_max
+        if parcel.header_of is not None and parcel.changes[0].revision < watcher.reported:
+            return False
+        return parcel.responses_bytes <= self.response_bytes_max
 
     def _send_whole(self, watcher: Watcher, parcel: Parcel) -> bool:
         if not self.clients.send_parcel(watcher, parcel):
@@ -552,7 +558,7 @@ class Delivery:
         Returns False if the task must try again later.
         """
         ready = self.large.ready[watcher]
-        header = self._header_of(ready.revision if watcher.stream.accepts_shared else self.head)
+        header = self._header_of(max(ready.revision, watcher.reported) if watcher.stream.accepts_shared else self.head)
         responses = ready.responses(header, self.response_bytes_max)
         if responses and not self.clients.send(watcher, responses, ready.revision + 1):
             # The next large revision is fetched only after this task, so it must not wait if others need one.
@@ -643,20 +649,22 @@ class Delivery:
         return pb.WatchResponse.FromString(raw).header
 
 
-def _parcel(spec: WatchSpec, changes: list[ParsedChange], first: int, covered: int, header: bytes) -> Parcel:
+def _parcel(spec: WatchSpec, changes: list[ParsedChange], first: int, covered: int, head: int, header: bytes) -> Parcel:
     wanted = [change for change in changes if change.kind not in spec.filters] if spec.filters else changes
     size = 0
     for change in wanted:
         size += len(change.event) + len(change.prev)
-    return Parcel(wanted, size, first, covered, header, spec.prev_kv)
+    return Parcel(wanted, size, first, covered, head, header, spec.prev_kv)
 
 
 def _runs(watcher: Watcher, parcel: Parcel, changes: list[ParsedChange]) -> list[tuple[bytes, list[ParsedChange]]]:
     """Split some of a parcel's changes into the runs that may share a response to the watcher, each with its header."""
     header_of = parcel.header_of
-    if header_of is not None and watcher.stream.accepts_shared:
-        return [(header_of(run[0].revision), run) for run in by_revision(changes)]
-    return [(parcel.header, changes)] if changes else []
+    if header_of is None or not watcher.stream.accepts_shared:
+        return [(parcel.header, changes)] if changes else []
+    backlog = [change for change in changes if change.revision <= watcher.reported]
+    runs = [(header_of(run[0].revision), run) for run in by_revision(changes[len(backlog) :])]
+    return [(header_of(watcher.reported), backlog), *runs] if backlog else runs
 
 
 def _in_any(interval: Interval[Bundle], tombstones: Sequence[RangeTombstone]) -> bool:

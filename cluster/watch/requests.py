@@ -216,6 +216,7 @@ class RequestHandler:
         head = self._delivery.head
         watcher = Watcher(stream, id, request, request.start_revision or head + 1)
         watcher.owner = owner
+        watcher.reported = head
         # Let this connection resume the watch even after its token has ended. Not for a gateway, whose connection many
         # clients share.
         if owner is not None and stream.connection.address:

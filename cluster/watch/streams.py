@@ -84,6 +84,9 @@ class Watcher:
     `next` is the first revision that has not been sent to it. `resumes_at` is the lowest revision at which a client
     library would resume the watch after a reconnect, given the responses so far. `owner` is the user whose permission
     the watch depends on. It is None until the watch has been authorized, which does not happen while auth is off.
+
+    `reported` is the revision below which its headers must not fall. It can be ahead of the events sent, because the
+    `created` response and merged responses have the newest revision in their header.
     """
 
     __slots__ = (
@@ -95,6 +98,7 @@ class Watcher:
         "owner",
         "prev_kv",
         "progress",
+        "reported",
         "resumes_at",
         "spec",
         "state",
@@ -112,6 +116,7 @@ class Watcher:
         self.progress = request.progress_notify
         # Without a start revision, etcd's Go client and jetcd resume at the revision of the `created` response.
         self.resumes_at = request.start_revision or next - 1
+        self.reported = 0
         self.has_bookmark = False  # the gateway holds a progress notification for it (cluster/watch/dismissal.py)
         self.owner: Owner | None = None
         self.state = WatcherState.NEW
@@ -175,8 +180,9 @@ class Scan:
 class Parcel:
     """The changes of one WatchSpec in the revisions from `first` to `covered`, shared by all bundles of that spec.
 
-    `large` lists the revisions in that span whose changes must be fetched separately. With `header_of`, which encodes
-    the header for a revision, a gateway's watchers get a separate response for each revision.
+    `large` lists the revisions in that span whose changes must be fetched separately. `header` has the revision `head`.
+    With `header_of`, which encodes the header for a revision, a gateway's watchers get a separate response for each
+    revision.
     """
 
     __slots__ = (
@@ -186,6 +192,7 @@ class Parcel:
         "changes",
         "covered",
         "first",
+        "head",
         "header",
         "header_of",
         "large",
@@ -194,12 +201,13 @@ class Parcel:
     )
 
     def __init__(
-        self, changes: list[ParsedChange], size: int, first: int, covered: int, header: bytes, prev_kv: bool
+        self, changes: list[ParsedChange], size: int, first: int, covered: int, head: int, header: bytes, prev_kv: bool
     ) -> None:
         self.changes = changes
         self.size = size
         self.first = first
         self.covered = covered
+        self.head = head
         self.header = header
         self.header_of: Callable[[int], bytes] | None = None
         self.prev_kv = prev_kv
@@ -244,7 +252,7 @@ class Parcel:
         """This parcel and the next one of its spec, as one. Neither has large revisions."""
         changes = self.changes + later.changes
         size = self.size + later.size
-        joined = Parcel(changes, size, self.first, later.covered, later.header, self.prev_kv)
+        joined = Parcel(changes, size, self.first, later.covered, later.head, later.header, self.prev_kv)
         if self.header_of is not None:
             joined.header_of = later.header_of
         return joined

@@ -27,12 +27,14 @@ PROBE_STREAM = 9
 class Watch:
     """`next`: the first revision that it has not received; 0 until it is created. `resumes_at`: the lowest revision at
     which one of etcd's libraries would resume it. `bookmark`: the revision of the gateway's bookmark, or 0.
-    `received`: its responses with events, each as the revision of its header and its events."""
+    `received`: its responses with events, each as the revision of its header and its events.
+    `reported`: the revision in the header of its last response, if that had events or created it."""
 
     request: pb.WatchCreateRequest
     next: int = 0
     resumes_at: int = 0
     bookmark: int = 0
+    reported: int = 0
     is_canceled: bool = False
     fragments: list[pb.Event] = field(default_factory=list)
     received: list[tuple[int, list[pb.Event]]] = field(default_factory=list)
@@ -195,6 +197,9 @@ class Crowd(World):
         assert not watch.is_canceled
         assert not watch.bookmark
         assert response.created == (not watch.next)
+        if response.created or response.events:
+            assert revision >= watch.reported
+            watch.reported = revision
         if response.created:
             watch.next = watch.request.start_revision or revision + 1
             watch.resumes_at = watch.request.start_revision or revision

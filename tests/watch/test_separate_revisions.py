@@ -108,6 +108,43 @@ def test_native_watchers_history_and_long_backlogs_are_merged(count: int) -> Non
     assert revisions(native) == revisions(late) == [written]
 
 
+def test_the_end_of_a_long_backlog_does_not_lower_the_header(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.watch.delivery.BACKLOG_REVISIONS", 3)
+    monkeypatch.setattr("cluster.watch.catch_up.SLICE_BYTES", 1)
+    monkeypatch.setattr("cluster.watch.catch_up.SLICE_BYTES_MAX", 1)
+    monkeypatch.setattr("cluster.watch.delivery.JOINED_BYTES", 0)
+    world = Crowd()
+    place = world.open(1)
+    watch = world.create(place, key=b"a")
+    world.run()
+    world.tell(place, Kind.STREAM_PAUSE)
+    world.run()
+    for count in (26, 2):  # each becomes a slice
+        world.put_all([b"a"] * count)
+        world.run()
+    for _ in range(5):
+        world.tick()
+    world.tell(place, Kind.STREAM_RESUME)
+    world.run()
+    world.put_all([b"a"] * 2)
+    world.run()
+    assert revisions(watch) == [list(range(2, 28)), [28, 29], [30], [31]]
+    assert [header for header, _ in watch.received] == [29, 29, 30, 31]
+
+
+def test_a_mass_deletion_in_the_history_does_not_lower_the_header(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("storage.mvcc.range_tombstones.KEYS_MAX", 1)
+    world = Crowd()
+    world.put_all(KEYS)
+    world.delete(b"a", b"z")
+    world.put_all(KEYS)
+    world.run()
+    watch = world.create(world.open(1), key=b"a", range_end=b"z", start_revision=2)
+    world.run()
+    assert revisions(watch) == [[2, 3, 4, 5], [6] * 4, [7, 8, 9, 10]]
+    assert {header for header, _ in watch.received} == {10}
+
+
 def test_only_an_overloaded_range_is_merged_and_only_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(response_rates, "RESPONSES_PER_SECOND", 100)
     monkeypatch.setattr(response_rates, "BURST_RESPONSES", 19)
