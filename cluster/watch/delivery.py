@@ -113,6 +113,7 @@ class Delivery:
         self.ring = Ring(SIZES.event_ring)
         self.large = LargeRevisions()
         self._rates = ResponseRates()
+        self._single_rates = ResponseRates()  # counts only the bundles of one watcher
         self.direct_work = 0  # in this turn
         self.fan_out = 0  # the bundles that the last delivery matched, minus its changes
         self.events = 0  # sent since the last reset
@@ -272,9 +273,10 @@ class Delivery:
             separate: dict[WatchSpec, Parcel] = {}
             joined: dict[tuple[Parcel, Parcel], Parcel] = {}
             bundles = list(interval.values)
-            separates = self._separates(scan, interval, matching)
+            for_all, for_single = self._separates(scan, interval, matching)
             for bundle in bundles:
                 spec = bundle.spec
+                separates = for_all or (for_single and len(bundle.watchers) == 1)
                 is_separate = separates and (scan.is_synced or self._was_synced(bundle))
                 parcels = separate if is_separate else merged
                 parcel = parcels.get(spec)
@@ -293,21 +295,28 @@ class Delivery:
         scan.position = covered
         return matched
 
-    def _separates(self, scan: Scan, interval: Interval[Bundle], changes: list[ParsedChange]) -> bool:
-        """Whether the range's watchers that keep up get a response for each revision of `changes`.
+    def _separates(self, scan: Scan, interval: Interval[Bundle], changes: list[ParsedChange]) -> tuple[bool, bool]:
+        """Decide who gets a response for each revision of `changes`, and count these towards the range's rates.
 
-        It also counts these responses towards the range's rate.
+        Returns whether all its watchers that keep up do, and whether at least those that are alone in their bundle do.
+        So a client with many watchers of a range does not get another client's single watcher merged.
         """
         watchers = 0
+        single = 0
         for bundle in interval.values:
             if bundle.client.number and (scan.is_synced or self._was_synced(bundle)):
                 watchers += len(bundle.watchers)
+                if len(bundle.watchers) == 1:
+                    single += 1
         if not watchers:
-            return scan.is_synced
+            return scan.is_synced, False
         revisions = len({change.revision for change in changes})
         if revisions > BACKLOG_REVISIONS and not scan.is_synced:
-            return False
-        return self._rates.admit(interval, watchers, revisions, self.clients.now)
+            return False, False
+        now = self.clients.now
+        for_all = self._rates.admit(interval, watchers, revisions, now)
+        for_single = 0 < single < watchers and self._single_rates.admit(interval, single, revisions, now)
+        return for_all, for_single
 
     def _was_synced(self, bundle: Bundle) -> bool:
         """Whether a bundle that catches up has a watcher that has fallen behind, rather than started in the past."""

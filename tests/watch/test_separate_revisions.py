@@ -172,6 +172,23 @@ def test_only_an_overloaded_range_is_merged_and_only_meanwhile(monkeypatch: pyte
     assert revisions(single) == [[revision] for revision in range(2, 122)]
 
 
+def test_a_client_with_many_watchers_does_not_get_a_single_one_merged(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(response_rates, "RESPONSES_PER_SECOND", 100)
+    monkeypatch.setattr(response_rates, "BURST_RESPONSES", 1)
+    monkeypatch.setattr(response_rates, "BURST_REVISIONS", 0)
+    world = Crowd()
+    place = world.open(1)
+    noisy = [world.create(place, key=b"a") for _ in range(10)]
+    single = world.create(world.open(2), key=b"a")
+    world.run()
+    for seconds, count in ((0.1, 8), (0.1, 8), (0.1, 80)):  # the last is too much for the single watcher too
+        world.now += seconds
+        world.put_all([b"a"] * count)
+        world.run()
+    assert [len(response) for response in revisions(noisy[0])] == [8, 8, 80]
+    assert [len(response) for response in revisions(single)] == [1] * 16 + [80]
+
+
 def test_a_delay_of_the_watch_process_is_no_overload(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(response_rates, "RESPONSES_PER_SECOND", 100)
     monkeypatch.setattr(response_rates, "BURST_RESPONSES", 1)
