@@ -179,5 +179,9 @@ class ApplyLink:
     def disconnect(self, identity: bytes) -> None:
         self._sockets.poller.disconnect(self._clients, identity)
 
+    def close_to_clients(self) -> None:
+        """Close the port for calls and all its connections, so that further calls wait for the next apply process."""
+        self._sockets.remove(self._clients)
+
     def pause_input(self, identity: bytes, paused: bool) -> None:
         self._sockets.poller.pause(self._clients, identity, paused)

@@ -272,6 +272,7 @@ def _serve(
     except OSError as error:
         if exit_for(error) == Exit.NO_SPACE:
             applyd.report_full_disk()
+            link.close_to_clients()  # RocksDB delays the exit, and calls that were sent meanwhile would be lost
         raise
     if audit_file is not None:
         audit_file.close()

@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import re
 from random import Random
+from urllib.request import urlopen
 
 import pytest
 
 import kvorum
 from kvorum import errors
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.harness.disk import fill, small_disk
+from tests.system.harness.disk import Disks, fill, small_disk
 from tests.timing import HANG_SECONDS
 
 TXN_BYTES, TXN_PUTS = 1 << 19, 128
@@ -119,3 +120,18 @@ def test_a_caller_gets_the_cause_although_a_full_disk_ends_the_apply_process(tmp
         failpoints.write_text("applyBeforeSweep:error(ENOSPC)")
         with pytest.raises(errors.Ambiguous, match="cannot free the space yet: No space left on device"):
             client.compact(revision, physical=True)
+
+
+@pytest.mark.soak
+def test_a_call_that_arrives_while_a_full_disk_ends_the_apply_process_is_served_by_the_next(tmp_path):
+    """RocksDB delays the exit after a failed flush. The call is JSON, because the Python client would repeat it."""
+    with Disks(tmp_path, 1) as cluster, kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
+        client.put("key", "unflushed")
+        cluster.lack_space(0, ".sst")
+        with pytest.raises(errors.Unavailable, match="cannot defragment: No space left on device"):
+            client.defragment()
+        eventually(lambda: "reading or writing the store" in cluster.log(0))
+        cluster.heal(0)
+        with urlopen(f"http://{cluster.gateway(0)}/v3/maintenance/defragment", b"{}", HANG_SECONDS) as response:
+            assert response.status == 200
+        assert client.get("key")[0] == b"unflushed"
