@@ -154,12 +154,36 @@ static bool named(const uint8_t *name, size_t length, const char *wanted) {
     return length == strlen(wanted) && !memcmp(name, wanted, length);
 }
 
+/* nghttp2 has these three checks only from 1.50 on, and RHEL 9 and Ubuntu 22.04 have 1.43. */
+
+static bool is_value(const uint8_t *value, size_t length) {
+    if (!length) return true;
+    uint8_t first = value[0], last = value[length - 1];
+    if (first == ' ' || first == '\t' || last == ' ' || last == '\t') return false;
+    return nghttp2_check_header_value(value, length);
+}
+
+/* A method is a token, like a header's name, but it may have capitals. */
+static bool is_method(const uint8_t *value, size_t length) {
+    for (size_t i = 0; i < length; i++) {
+        bool is_capital = value[i] >= 'A' && value[i] <= 'Z';
+        if (!is_capital && !nghttp2_check_header_name(value + i, 1)) return false;
+    }
+    return length > 0;
+}
+
+static bool is_path(const uint8_t *value, size_t length) {
+    for (size_t i = 0; i < length; i++)
+        if (value[i] <= ' ' || value[i] == 0x7f) return false;
+    return length > 0;
+}
+
 static enum verdict judge_pseudo(struct edge_call *c, const uint8_t *name, size_t name_length, const uint8_t *value,
                                  size_t length) {
     uint8_t which = 0;
-    bool sound = nghttp2_check_header_value_rfc9113(value, length);
-    if (named(name, name_length, ":method")) which = SEEN_METHOD, sound = nghttp2_check_method(value, length);
-    else if (named(name, name_length, ":path")) which = SEEN_PATH, sound = length && nghttp2_check_path(value, length);
+    bool sound = is_value(value, length);
+    if (named(name, name_length, ":method")) which = SEEN_METHOD, sound = is_method(value, length);
+    else if (named(name, name_length, ":path")) which = SEEN_PATH, sound = is_path(value, length);
     else if (named(name, name_length, ":scheme")) which = SEEN_SCHEME;
     else if (named(name, name_length, ":authority")) which = SEEN_AUTHORITY;
     if (!which || !sound || c->seen & (which | SEEN_REGULAR)) return MALFORMED;
@@ -178,7 +202,7 @@ static enum verdict judge(struct edge_call *c, const uint8_t *name, size_t name_
     for (size_t i = 0; i < sizeof of_connections / sizeof of_connections[0]; i++)
         if (named(name, name_length, of_connections[i])) return MALFORMED;
     if (named(name, name_length, "te") && !named(value, length, "trailers")) return MALFORMED;
-    if (!nghttp2_check_header_name(name, name_length) || !nghttp2_check_header_value_rfc9113(value, length)) return LEFT_OUT;
+    if (!nghttp2_check_header_name(name, name_length) || !is_value(value, length)) return LEFT_OUT;
     return FINE;
 }
 
