@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -32,7 +33,8 @@ class Caller:
     With an audit log it is set for all clients. `payload` is the request, with an audit log and for a proposed login.
     For the metrics, `arrived` is the monotonic time at which a client request was admitted, and `read_only` marks a
     read-only Txn. `resendable` marks a write that the client can safely send to another member
-    (cluster/apply/writes/client_sessions.py).
+    (cluster/apply/writes/client_sessions.py). `repeat` proposes the write again, if the store finds its auth revision
+    old (cluster/apply/auth/revisions.py).
     """
 
     identity: bytes
@@ -44,6 +46,7 @@ class Caller:
     arrived: float
     read_only: bool
     resendable: bool
+    repeat: Callable[[Caller], None] | None
 
     def __init__(
         self,
@@ -56,6 +59,7 @@ class Caller:
         arrived: float = -1.0,
         read_only: bool = False,
         resendable: bool = False,
+        repeat: Callable[[Caller], None] | None = None,
     ) -> None:
         self.identity = identity
         self.id = id
@@ -66,6 +70,7 @@ class Caller:
         self.arrived = arrived
         self.read_only = read_only
         self.resendable = resendable
+        self.repeat = repeat
 
 
 SHORT: Final = 0

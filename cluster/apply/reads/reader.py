@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Container
+from dataclasses import replace
 from typing import Final
 
 from cluster.apply.calls.builder import Calls
@@ -39,6 +40,7 @@ STEP_GETS: Final = 32
 """The most reads of single keys that one step of a job serves."""
 _RANGE: Final = int(Method.RANGE)
 _AUTHENTICATE: Final = int(Method.AUTHENTICATE)
+_OLD_REVISION: Final = errors.AuthOldRevision.text.encode()
 
 
 class _Queue:
@@ -134,20 +136,31 @@ class Reader:
     def respond_to_write(self, caller: Caller, result: Result) -> None:
         """Send the result of a write.
 
-        A large response is built in slices, and waits for its client like a long read. A login whose entry was
-        refused, because the user changed meanwhile, is served again (cluster/apply/auth/passwords.py).
+        A large response is built in slices, and waits for its client like a long read.
         """
-        if result.status and caller.method == _AUTHENTICATE:
-            try:
-                self.add(caller, caller.payload, serializable=True)
-            except errors.TooManyRequests as error:
-                self._replies.fail(caller, error)
+        if result.status and self._try_again(caller, result):
+            return
         # Without `identity`, no client waits. With `steps`, the response has yet to be built.
-        elif caller.identity and (result.steps is not None or len(result.body) > budget.SMALL_BYTES):
+        if caller.identity and (result.steps is not None or len(result.body) > budget.SMALL_BYTES):
             work = result if result.steps is None else self._keyspace.finish(result)
             self.long.begin(self._clients.of(caller), caller, None, work, self.now)
         else:
             self._replies.reply(caller, result)
+
+    def _try_again(self, caller: Caller, refusal: Result) -> bool:
+        """Repeat a login or a write that was refused because users or roles changed while it was in flight
+        (cluster/apply/auth/passwords.py, cluster/apply/auth/revisions.py). Returns False for any other refusal."""
+        repeat = caller.repeat
+        try:
+            if caller.method == _AUTHENTICATE:
+                self.add(caller, caller.payload, serializable=True)
+            elif repeat is not None and refusal.body == _OLD_REVISION:
+                repeat(replace(caller, repeat=None))
+            else:
+                return False
+        except errors.TooManyRequests as error:
+            self._replies.fail(caller, error)
+        return True
 
     def _queue(self, caller: Caller, payload: bytes) -> _Queue:
         client = self._clients.of(caller)

@@ -76,8 +76,8 @@ class Entries:
         self._user = None
         self._session = None
 
-    def add(self, write: Write, cost: int, principal: Principal | None) -> None:
-        """Add a write with the expected `cost`, preceded by the records that switch to its session and `principal`."""
+    def add(self, write: Write, cost: int) -> None:
+        """Add a write with the expected `cost`, preceded by the records that switch to its session and its user."""
         # A ranged write must not join an entry that has writes from `add_batch`, which are in `_callers` only.
         self._extend(len(write.payload), cost, alone=write.lane == RANGED and len(self._callers) > len(self._writes))
         caller = write.caller
@@ -89,9 +89,9 @@ class Entries:
                 records.append(NO_SESSION)
         elif session is not self._session:
             records.append(in_session(session.payload, session.id))
-        if principal is not None and principal != self._user:
-            self._user = principal
-            records.append(act_for(principal))
+        if caller.principal is not None and caller.principal != self._user:
+            self._user = caller.principal
+            records.append(act_for(caller.principal))
         records.append(wire.encode(caller.method, _CALL, 0, caller.id, write.payload))
         self._writes[len(callers)] = write
         callers.append(caller)

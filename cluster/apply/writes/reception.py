@@ -24,10 +24,11 @@ no effect. The outcome of a proposed request is decided only when its entry is a
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Final, NamedTuple
 
 from cluster.apply.auth.builder import Auth
-from cluster.apply.auth.revisions import KEY_METHODS, logged_principal
+from cluster.apply.auth.revisions import KEY_METHODS, allow_repeating
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
 from cluster.apply.calls.routes import Route
@@ -188,12 +189,15 @@ class Reception:
                 method = method or caller.method
                 normalized = normalize(STORE_METHODS[method].request, payload)
                 record = wire.encode(method, Kind.CALL, 0, caller.id, normalized)
-                context = b""
                 if caller.principal is not None:
-                    context = act_for(logged_principal(self._keyspace, caller.principal, method, normalized))
-                self.queue.add_batch(context + record, [caller])
+                    allow_repeating(self._keyspace, caller, method, normalized, partial(self._add_record, record))
+                self._add_record(record, caller)
         except errors.KvorumError as error:
             self._replies.fail(caller, error)
+
+    def _add_record(self, record: bytes, caller: Caller) -> None:
+        context = b"" if caller.principal is None else act_for(caller.principal)
+        self.queue.add_batch(context + record, [caller])
 
     def _accept_plain_puts(self, client: ClientFrame) -> bool:
         """The fast path: propose a frame as it is, if it has only puts that native/scanner.py recognizes as simple.
@@ -469,7 +473,11 @@ class Reception:
                     caller = AfterSweep(
                         caller.identity, caller.id, _COMPACT, caller.principal, caller.origin, caller.payload, self.now
                     )
-                self.queue.add(classified(caller, payload, session if name else None, request))
+                session = session if name else None
+                if caller.principal is not None and caller.method not in KEY_METHODS:
+                    add = partial(self._add_write, payload, session, request)
+                    allow_repeating(self._keyspace, caller, caller.method, payload, add)
+                self._add_write(payload, session, request, caller)
             return
         if cancelled:
             self._metrics.reads_abandoned.add()
@@ -480,6 +488,9 @@ class Reception:
         if route.needs_origin:
             caller = replace(caller, origin=self._origins.of(caller.identity, caller.id))
         self._reader.add(caller, payload, serializable=path is Path.SERIALIZABLE)
+
+    def _add_write(self, payload: bytes, session: wire.Record | None, request: object, caller: Caller) -> None:
+        self.queue.add(classified(caller, payload, session, request))
 
     def _may_propose(self, caller: Caller, payload: bytes, session: bytes | None) -> bool:
         """Whether the quota and the disk have space for a write. If not, Quota sends the caller its error.

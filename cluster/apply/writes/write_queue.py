@@ -23,7 +23,6 @@ from __future__ import annotations
 
 from collections import deque
 
-from cluster.apply.auth.revisions import logged_principal
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.clients import Client
 from cluster.apply.proposer.builder import Session
@@ -162,10 +161,7 @@ class WriteQueue:
             expected = self._first_cost if uses_first_cost else entries.WINDOW / 2
         cost = max(write.operations + len(write.payload) // COST_BYTES, int(expected))
         queue.has_proposed = True
-        principal = write.caller.principal
-        if principal is not None:
-            principal = logged_principal(self._keyspace, principal, write.caller.method, write.payload)
-        self._entries.add(write, cost, principal)
+        self._entries.add(write, cost)
         return cost
 
     # ---- after an entry was applied

@@ -95,12 +95,51 @@ def test_an_old_jwt_fails_only_for_keys(jwt: JwtTokens, slot: int, request_: Mes
 
 
 @pytest.mark.parametrize(
-    "change", [pb.AuthUserRevokeRoleRequest(name="ada", role="root"), pb.AuthUserDeleteRequest(name="ada")]
+    ("change", "error"),
+    [(pb.AuthUserRevokeRoleRequest(name="ada", role="root"), DENIED), (pb.AuthUserDeleteRequest(name="ada"), OLD)],
 )
-def test_a_write_in_flight_needs_the_permission_when_it_is_applied(change: Message) -> None:
+def test_a_write_in_flight_needs_the_permission_when_it_is_applied(change: Message, error: str) -> None:
     member = logged_in()
     assert member.ask(pb.AuthUserGrantRoleRequest(user="ada", role="root"), ROOT)[0] == 0
-    assert error_behind(member, change, ADA, pb.AuthRoleAddRequest(name="new")) == DENIED
+    assert error_behind(member, change, ADA, pb.AuthRoleAddRequest(name="new")) == error
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        pb.AuthRoleAddRequest(name="new"),
+        set_password("root", b"stolen"),
+        pb.AuthDisableRequest(),
+        pb.LeaseRevokeRequest(ID=7),
+    ],
+)
+def test_a_new_password_ends_the_writes_that_a_lagging_member_accepts(request_: Message) -> None:
+    member = logged_in()
+    assert error_behind(member, set_password("root", b"new"), ROOT, request_) == OLD
+
+
+def test_a_write_in_flight_does_not_get_the_rights_of_a_new_user_of_its_name() -> None:
+    member = logged_in()
+    assert member.ask(pb.AuthUserGrantRoleRequest(user="ada", role="root"), ROOT)[0] == 0
+    member.send(call(101, ROOT, pb.AuthUserDeleteRequest(name="ada")))
+    changes = list(proposals(member))
+    for request in (pb.AuthUserAddRequest(name="ada"), pb.AuthUserGrantRoleRequest(user="ada", role="root")):
+        member.send(put_in(3, SECRET), call(102, 3, request))
+        changes += proposals(member)
+    member.send(call(103, ADA, pb.AuthRoleAddRequest(name="new")))
+    member.commit(*changes, *proposals(member))
+    member.finish()
+    assert list(member.keyspace.auth.users["ada"].roles) == ["root"]
+    assert member.answers()[103][1].decode() == OLD
+
+
+def test_a_write_is_repeated_only_once_however_many_changes_overtake_it() -> None:
+    member = logged_in()
+    member.send(*[call(100 + number, ROOT, pb.AuthRoleAddRequest(name=f"r{number}")) for number in range(50)])
+    member.finish()
+    member.finish()
+    answers = member.answers()
+    assert [answers[100 + number][0] for number in range(50)] == [0] * 50
 
 
 @pytest.mark.parametrize(("by_certificate", "error"), [(False, OLD), (True, "")])
