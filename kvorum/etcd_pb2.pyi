@@ -1510,18 +1510,6 @@ class ClusterSecret(_message.Message):
     secret: bytes
     def __init__(self, secret: _Optional[bytes] = ...) -> None: ...
 
-class AuthRules(_message.Message):
-    __slots__ = ("enabled", "revision", "users", "roles")
-    ENABLED_FIELD_NUMBER: _ClassVar[int]
-    REVISION_FIELD_NUMBER: _ClassVar[int]
-    USERS_FIELD_NUMBER: _ClassVar[int]
-    ROLES_FIELD_NUMBER: _ClassVar[int]
-    enabled: bool
-    revision: int
-    users: _containers.RepeatedCompositeFieldContainer[User]
-    roles: _containers.RepeatedCompositeFieldContainer[Role]
-    def __init__(self, enabled: bool = ..., revision: _Optional[int] = ..., users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[Role, _Mapping]]] = ...) -> None: ...
-
 class HeaderResponse(_message.Message):
     __slots__ = ("header",)
     HEADER_FIELD_NUMBER: _ClassVar[int]

@@ -51,6 +51,7 @@ REMOVED = {
     r".*:Pending\.seen .*": "`Pending.seen`",
     r".*:(Events|Responses)\.take\(.*": "`Responses.take()`",
     r".*:Call\.(again|begun|notify|parked|tries) .*": "`Call.again`, `begun`, `notify`, `parked`, `tries`",
+    r"^message AuthRules\b.*": "`AuthRules`",
 }
 """The deliberate breaks since RELEASE. A key is a regular expression for what the recorded lines lose: whole lines, or
 one parameter. Its value is the words with which the changelog's first section names the break."""
