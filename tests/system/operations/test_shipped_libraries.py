@@ -22,21 +22,29 @@ from tests.system.operations.pip_installs import run
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1200)]  # the groups share the cores
 
 GROUPS = {
-    "edge": ("native/test_edge*.py", "gateway/test_client_port.py", "gateway/test_certificates.py"),
+    "edge": ("tests/native/test_edge*.py", "tests/gateway/test_client_port.py", "tests/gateway/test_certificates.py"),
     "tls": (
-        *("native/test_tls*.py", "native/test_zmtp_tls*.py", "config/test_*tls.py"),
-        *("supervisor/monitoring/test_tls.py", "kvorum/_connections/test_tls*.py"),
+        "tests/native/test_tls*.py",
+        "tests/native/test_zmtp_tls*.py",
+        "tests/config/test_*tls.py",
+        "tests/supervisor/monitoring/test_tls.py",
+        "tests/kvorum/_connections/test_tls*.py",
     ),
     "tls-members": (
-        *("system/security/test_tls.py", "system/security/test_peer_tls.py"),
-        *("system/security/test_certificate_users.py", "system/operations/test_tls_chains.py"),
+        "tests/system/security/test_tls.py",
+        "tests/system/security/test_peer_tls.py",
+        "tests/system/security/test_certificate_users.py",
+        "tests/system/operations/test_tls_chains.py",
     ),
-    "etcdctl": ("system/realclients/test_etcdctl.py",),
-    "clients": tuple(
-        f"system/realclients/test_{name}.py" for name in ("go_client", "python_clients", "node_client", "compression")
+    "etcdctl": ("tests/system/realclients/test_etcdctl.py",),
+    "clients": (
+        "tests/system/realclients/test_go_client.py",
+        "tests/system/realclients/test_python_clients.py",
+        "tests/system/realclients/test_node_client.py",
+        "tests/system/realclients/test_compression.py",
     ),
 }
-"""Patterns of files below tests/. The groups run beside each other."""
+"""Patterns of test files. The groups run beside each other."""
 MARKS = "not fuzz and not (soak and alone)"
 
 
@@ -69,7 +77,7 @@ def test_all_tests_use_the_shipped_libsodium_and_libzmq() -> None:
 def test_group_passes(group: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     files: list[Path] = []
     for pattern in GROUPS[group]:
-        found = sorted(ROOT.glob(f"tests/{pattern}"))
+        found = sorted(ROOT.glob(pattern))
         assert found, pattern
         files += found
     command = [sys.executable, "-m", "pytest", "-p", shipped_libraries.__name__, f"--basetemp={tmp_path}/run"]
