@@ -67,12 +67,11 @@ class _CutsWithinARevision(Delivery):
     def _is_whole(self, watcher: Watcher, parcel: Parcel) -> bool:
         return False
 
-    def encode(
-        self, watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes
+    def _encode(
+        self, watcher: Watcher, changes: Sequence[ParsedChange], header: bytes
     ) -> Iterable[tuple[list[Response], int]]:
         for change in changes:
             yield [encode_response(header, watcher.id, [event_field(change, watcher.prev_kv)])], change.revision
-        yield [], covered
 
 
 class CutsWithinARevision(WithMutantPart):
