@@ -1,6 +1,7 @@
 /** Reads a range of any size in parts, at one revision. */
 import { backoff, type CallOptions } from "./deadline";
 import { AmbiguousError, isTransient, UnavailableError } from "./errors";
+import { dueTurn } from "./event-loop";
 import * as pb from "./generated/etcd";
 import type { Namespace } from "./namespace";
 import { keyValue, type KeyValue } from "./results";
@@ -36,6 +37,7 @@ export class RangeStream implements AsyncIterable<KeyValue> {
       for (let kvs; (kvs = await reader.next(this.#options));) {
         for (const kv of kvs) {
           request.key = Buffer.concat([kv.key, Buffer.of(0)]);
+          await dueTurn();
           this.#options.signal?.throwIfAborted();
           this.#namespace?.strip([kv]);
           yield keyValue(kv);

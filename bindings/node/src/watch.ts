@@ -12,6 +12,7 @@ import {
   RefusedError,
   UnavailableError,
 } from "./errors";
+import { dueTurn } from "./event-loop";
 import * as pb from "./generated/etcd";
 import { type Keys, selection } from "./keys";
 import type { Namespace } from "./namespace";
@@ -145,7 +146,11 @@ export class Watch implements AsyncIterable<WatchEvent> {
 
   async *[Symbol.asyncIterator](): AsyncGenerator<WatchEvent, void, undefined> {
     for await (const events of this.batches()) {
-      for (const event of events) if (!this.#stop.signal.aborted) yield event;
+      for (const event of events) {
+        await dueTurn();
+        if (this.#stop.signal.aborted) break;
+        yield event;
+      }
     }
   }
 
@@ -160,7 +165,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
         if (batch) {
           this.#buffered -= batch.size;
           if (this.#buffered <= BUFFER_BYTES / 2) this.#onDrained?.();
-          yield batch.events;
+          await dueTurn();
+          if (!signal.aborted) yield batch.events;
         } else if (this.#failure) {
           throw this.#failure.error;
         } else {

@@ -3,6 +3,7 @@ import "./arguments.test";
 import "./cancel.test";
 import "./curve.test";
 import "./endpoints.test";
+import "./event-loop.test";
 import "./lease.test";
 import "./limits.test";
 import "./namespace.test";
