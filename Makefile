@@ -41,7 +41,7 @@ help:
 	@echo "make bindings         build, lint and unit-test the Node and Java clients"
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"
 	@echo "make proto   regenerate kvorum/etcd_pb2.py from kvorum/etcd.proto"
-	@echo "make docs    regenerate the dashboards, and the reference pages for commands, settings and metrics"
+	@echo "make docs    regenerate the dashboards, the Python clients' methods, and the reference pages"
 	@echo "make pictures         take the manual's pictures of the console and the status page"
 	@echo "make site    build the manual and the Python reference as a searchable site, into build/site/"
 	@echo "make clean   remove what was built, the cluster's data and .venv/, but not the packages in build/deploy/"
@@ -169,7 +169,8 @@ proto:
 	@ops/proto.sh
 
 docs:
-	@ops/develop.sh run
+	@ops/develop.sh test
+	$(PYTHON) -m ops.client_methods
 	$(PYTHON) -m ops.references
 	$(PYTHON) -m ops.panels
 

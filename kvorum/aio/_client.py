@@ -13,10 +13,9 @@ import io
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import aclosing, asynccontextmanager
-from typing import IO, TYPE_CHECKING, Any, Concatenate, Self, TypeVar, Unpack, cast
+from typing import IO, TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
 from kvorum import errors, results
-from kvorum import etcd_pb2 as pb
 from kvorum._client.base import BaseClient
 from kvorum._client.iterators import guarded_async
 from kvorum._connections.call_transport import CallTransport
@@ -24,13 +23,12 @@ from kvorum._connections.etcd3 import with_hint
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper
+from kvorum.aio.methods import RequestMethods
 from kvorum.aio.namespace import View
 from kvorum.aio.watch import Events, Responses, Watcher
-from kvorum.core import api, auth
-from kvorum.core import changes as feed
+from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.call import Call, positive
-from kvorum.core.callers import busiest_callers
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import Connection
 from kvorum.core.ending import ClientClosed
@@ -41,7 +39,6 @@ from kvorum.core.range_stream import Stream
 from kvorum.core.read_ahead import ReadAhead
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
-from kvorum.results import KVMetadata
 from kvorum.sync.client import Client as SyncClient
 from kvorum.txn import Key, Transactions, Txn
 
@@ -53,40 +50,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-def _method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], Coroutine[Any, Any, T]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
-        return self.call(build(*args, **kwargs))
-
-    api.describe(method, build)
-    return method
-
-
-def _stream_method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], AsyncGenerator[T]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T]:
-        return self.read_stream(build(*args, **kwargs))
-
-    api.describe(method, build, "AsyncGenerator[{}, None]")
-    return method
-
-
-def _pair_stream_method[**P](
-    build: Callable[P, Request[pb.RangeResponse]],
-) -> Callable[Concatenate[Client, P], AsyncGenerator[tuple[bytes, KVMetadata]]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[tuple[bytes, KVMetadata]]:
-        return pairs(self.read_stream(build(*args, **kwargs)))
-
-    @guarded_async
-    async def pairs(parts: AsyncGenerator[pb.RangeResponse]) -> AsyncGenerator[tuple[bytes, KVMetadata]]:
-        async with aclosing(parts):
-            async for part in parts:
-                for pair in results.pairs(part):
-                    yield pair
-
-    api.describe(method, build, "AsyncGenerator[tuple[bytes, KVMetadata], None]")
-    return method
-
-
-class Client(BaseClient, BrowseMethods):
+class Client(BaseClient, RequestMethods, BrowseMethods):
     """The asyncio client of a kvorum cluster, for one event loop. Close it, or use it in an `async with`.
 
     It has the methods of kvorum.Client as coroutines, with the same arguments, results and errors. If a task is
@@ -151,78 +115,6 @@ class Client(BaseClient, BrowseMethods):
             if not (stream.over or self._closed):
                 self._channel.close_stream(stream)
                 self._driver.schedule()
-
-    get = _method(api.get)
-    get_response = _method(api.get_response)
-    get_prefix = _method(api.get_prefix)
-    get_prefix_response = _method(api.get_prefix_response)
-    get_range = _method(api.get_range)
-    get_range_response = _method(api.get_range_response)
-    get_all = _method(api.get_all)
-    get_all_response = _method(api.get_all_response)
-    stream = _stream_method(api.stream)
-    stream_range = _pair_stream_method(api.stream_range)
-    stream_prefix = _pair_stream_method(api.stream_prefix)
-    stream_all = _pair_stream_method(api.stream_all)
-    put = _method(api.put)
-    put_if_not_exists = _method(api.put_if_not_exists)
-    replace = _method(api.replace)
-    delete = cast(
-        "api.DeleteMethod[Coroutine[Any, Any, bool], Coroutine[Any, Any, pb.DeleteRangeResponse]]", _method(api.delete)
-    )
-    delete_range = _method(api.delete_range)
-    delete_prefix = _method(api.delete_prefix)
-    transaction = _method(api.transaction)
-    compact = _method(api.compact)
-    lease_grant = _method(api.lease_grant)
-    revoke_lease = _method(api.revoke_lease)
-    refresh_lease = _method(api.refresh_lease)
-    get_lease_info = _method(api.get_lease_info)
-    leases = _method(api.leases)
-    leases_response = _method(api.leases_response)
-    status = _method(api.status)
-    status_response = _method(api.status_response)
-    members = _method(api.members)
-    member_list = _method(api.member_list)
-    add_member = _method(api.add_member)
-    add_member_response = _method(api.add_member_response)
-    remove_member = _method(api.remove_member)
-    update_member = _method(api.update_member)
-    promote_member = _method(api.promote_member)
-    alarm_response = _method(api.alarm_response)
-    list_alarms = _method(api.list_alarms)
-    create_alarm = _method(api.create_alarm)
-    disarm_alarm = _method(api.disarm_alarm)
-    hash = _method(api.hash)
-    hash_kv = _method(api.hash_kv)
-    changes = _method(feed.changes)
-    revision_times = _method(feed.revision_times)
-    revision_at = _method(feed.revision_at)
-    busiest_callers = _method(busiest_callers)
-    defragment = _method(api.defragment)
-    move_leader = _method(api.move_leader)
-    downgrade = _method(api.downgrade)
-    hello = _method(api.hello)
-    enable_auth = _method(auth.enable_auth)
-    disable_auth = _method(auth.disable_auth)
-    auth_status = _method(auth.auth_status)
-    add_user = _method(auth.add_user)
-    remove_user = _method(auth.remove_user)
-    get_user = _method(auth.get_user)
-    get_user_response = _method(auth.get_user_response)
-    list_users = _method(auth.list_users)
-    list_users_response = _method(auth.list_users_response)
-    change_password = _method(auth.change_password)
-    grant_role = _method(auth.grant_role)
-    revoke_role = _method(auth.revoke_role)
-    add_role = _method(auth.add_role)
-    remove_role = _method(auth.remove_role)
-    get_role = _method(auth.get_role)
-    get_role_response = _method(auth.get_role_response)
-    list_roles = _method(auth.list_roles)
-    list_roles_response = _method(auth.list_roles_response)
-    grant_permission = _method(auth.grant_permission)
-    revoke_permission = _method(auth.revoke_permission)
 
     transactions = Transactions()
     """The comparisons and operations of kvorum.txn, as in python-etcd3."""

@@ -11,13 +11,12 @@ any error of kvorum.errors.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Literal, NamedTuple, Protocol, TypeVar, Unpack, cast, overload
+from typing import Literal, NamedTuple, Unpack, cast, overload
 
 from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
 from kvorum import results, txn
-from kvorum.core.describe import describe
 from kvorum.core.ignored_arguments import warn_ignored
 from kvorum.errors import Ambiguous, Code
 from kvorum.results import Alarm, KVMetadata, Member, Status, TxnResult
@@ -36,7 +35,6 @@ __all__ = [
     "delete",
     "delete_prefix",
     "delete_range",
-    "describe",
     "disarm_alarm",
     "downgrade",
     "get",
@@ -76,8 +74,6 @@ __all__ = [
     "update_member",
 ]
 
-Existed_co = TypeVar("Existed_co", covariant=True)
-Response_co = TypeVar("Response_co", covariant=True)
 
 _RANGE = Method.RANGE
 _PUT = Method.PUT
@@ -256,6 +252,22 @@ def _succeeded(reply: bytes) -> bool:
     return pb.TxnResponse.FromString(reply).succeeded
 
 
+@overload
+def delete(
+    key: Key, prev_kv: bool = ..., return_response: Literal[False] = ..., *, timeout: float | None = ...
+) -> Request[bool]: ...
+@overload
+def delete(
+    key: Key, prev_kv: bool, return_response: Literal[True], *, timeout: float | None = ...
+) -> Request[pb.DeleteRangeResponse]: ...
+@overload
+def delete(
+    key: Key, prev_kv: bool = ..., *, return_response: Literal[True], timeout: float | None = ...
+) -> Request[pb.DeleteRangeResponse]: ...
+@overload
+def delete(
+    key: Key, prev_kv: bool = ..., return_response: bool = ..., *, timeout: float | None = ...
+) -> Request[bool | pb.DeleteRangeResponse]: ...
 def delete(
     key: Key, prev_kv: bool = False, return_response: bool = False, *, timeout: float | None = None
 ) -> Request[bool | pb.DeleteRangeResponse]:
@@ -265,30 +277,6 @@ def delete(
     read: Callable[[bytes], bool | pb.DeleteRangeResponse]
     read = pb.DeleteRangeResponse.FromString if return_response else _deleted
     return Request(_DELETE, txn.delete_request(key, None, prev_kv).SerializeToString(), read, False, timeout)
-
-
-class DeleteMethod(Protocol[Existed_co, Response_co]):
-    """The type of a client's delete(), whose result depends on `return_response`.
-
-    A client's other methods get their types from this module's functions by a ParamSpec, which cannot carry overloads.
-    """
-
-    @overload
-    def __call__(
-        self, key: Key, prev_kv: bool = ..., return_response: Literal[False] = ..., *, timeout: float | None = ...
-    ) -> Existed_co: ...
-    @overload
-    def __call__(
-        self, key: Key, prev_kv: bool, return_response: Literal[True], *, timeout: float | None = ...
-    ) -> Response_co: ...
-    @overload
-    def __call__(
-        self, key: Key, prev_kv: bool = ..., *, return_response: Literal[True], timeout: float | None = ...
-    ) -> Response_co: ...
-    @overload
-    def __call__(
-        self, key: Key, prev_kv: bool = ..., return_response: bool = ..., *, timeout: float | None = ...
-    ) -> Existed_co | Response_co: ...
 
 
 def _deleted(reply: bytes) -> bool:

@@ -8,28 +8,27 @@ import threading
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing, contextmanager
 from time import monotonic
-from typing import IO, TYPE_CHECKING, Concatenate, Self, TypeVar, Unpack, cast
+from typing import IO, TYPE_CHECKING, Self, TypeVar, Unpack
 
 from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
 from kvorum._client.base import BaseClient
 from kvorum._client.iterators import guarded
 from kvorum._connections.etcd3 import with_hint
-from kvorum.core import api, auth
-from kvorum.core import changes as feed
+from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.call import Call, positive
-from kvorum.core.callers import busiest_callers
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import Identity, identity_of
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch
-from kvorum.results import KVMetadata, Member
+from kvorum.results import Member
 from kvorum.sync.browse import BrowseMethods
 from kvorum.sync.engine import Engine
 from kvorum.sync.lease import Lease, LeaseKeeper
+from kvorum.sync.methods import RequestMethods
 from kvorum.sync.namespace import View
 from kvorum.sync.pipeline import Pipeline
 from kvorum.sync.snapshot import download
@@ -51,38 +50,7 @@ SUBMITTED_MAX = 100_000
 """The maximum number of unfinished calls. Beyond it, submit() raises Unavailable."""
 
 
-def _method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], T]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self.call(build(*args, **kwargs))
-
-    api.describe(method, build)
-    return method
-
-
-def _stream_method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], Generator[T]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T]:
-        return self.read_stream(build(*args, **kwargs))
-
-    api.describe(method, build, "Generator[{}, None, None]")
-    return method
-
-
-def _pair_stream_method[**P](
-    build: Callable[P, Request[pb.RangeResponse]],
-) -> Callable[Concatenate[Client, P], Generator[tuple[bytes, KVMetadata]]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[tuple[bytes, KVMetadata]]:
-        return pairs(self.read_stream(build(*args, **kwargs)))
-
-    @guarded
-    def pairs(parts: Iterator[pb.RangeResponse]) -> Generator[tuple[bytes, KVMetadata]]:
-        for part in parts:
-            yield from results.pairs(part)
-
-    api.describe(method, build, "Generator[tuple[bytes, KVMetadata], None, None]")
-    return method
-
-
-class Client(BaseClient, WatchMethods, BrowseMethods):
+class Client(BaseClient, RequestMethods, WatchMethods, BrowseMethods):
     """The blocking client of a kvorum or etcd cluster. It is thread-safe. Close it, or use it in a `with`.
 
     It connects when the first call needs it, to one endpoint at a time. When that endpoint fails, it moves on to the
@@ -143,75 +111,6 @@ class Client(BaseClient, WatchMethods, BrowseMethods):
         if call.error is not None:
             raise with_hint(call.error, self._port_hint)
         return api.read(request, call.reply)
-
-    get = _method(api.get)
-    get_response = _method(api.get_response)
-    get_prefix = _method(api.get_prefix)
-    get_prefix_response = _method(api.get_prefix_response)
-    get_range = _method(api.get_range)
-    get_range_response = _method(api.get_range_response)
-    get_all = _method(api.get_all)
-    get_all_response = _method(api.get_all_response)
-    stream = _stream_method(api.stream)
-    stream_range = _pair_stream_method(api.stream_range)
-    stream_prefix = _pair_stream_method(api.stream_prefix)
-    stream_all = _pair_stream_method(api.stream_all)
-    put = _method(api.put)
-    put_if_not_exists = _method(api.put_if_not_exists)
-    replace = _method(api.replace)
-    delete = cast("api.DeleteMethod[bool, pb.DeleteRangeResponse]", _method(api.delete))
-    delete_range = _method(api.delete_range)
-    delete_prefix = _method(api.delete_prefix)
-    transaction = _method(api.transaction)
-    compact = _method(api.compact)
-    lease_grant = _method(api.lease_grant)
-    revoke_lease = _method(api.revoke_lease)
-    refresh_lease = _method(api.refresh_lease)
-    get_lease_info = _method(api.get_lease_info)
-    leases = _method(api.leases)
-    leases_response = _method(api.leases_response)
-    status = _method(api.status)
-    status_response = _method(api.status_response)
-    member_list = _method(api.member_list)
-    add_member = _method(api.add_member)
-    add_member_response = _method(api.add_member_response)
-    remove_member = _method(api.remove_member)
-    update_member = _method(api.update_member)
-    promote_member = _method(api.promote_member)
-    alarm_response = _method(api.alarm_response)
-    list_alarms = _method(api.list_alarms)
-    create_alarm = _method(api.create_alarm)
-    disarm_alarm = _method(api.disarm_alarm)
-    hash = _method(api.hash)
-    hash_kv = _method(api.hash_kv)
-    changes = _method(feed.changes)
-    revision_times = _method(feed.revision_times)
-    revision_at = _method(feed.revision_at)
-    busiest_callers = _method(busiest_callers)
-    defragment = _method(api.defragment)
-    move_leader = _method(api.move_leader)
-    downgrade = _method(api.downgrade)
-    hello = _method(api.hello)
-    enable_auth = _method(auth.enable_auth)
-    disable_auth = _method(auth.disable_auth)
-    auth_status = _method(auth.auth_status)
-    add_user = _method(auth.add_user)
-    remove_user = _method(auth.remove_user)
-    get_user = _method(auth.get_user)
-    get_user_response = _method(auth.get_user_response)
-    list_users = _method(auth.list_users)
-    list_users_response = _method(auth.list_users_response)
-    change_password = _method(auth.change_password)
-    grant_role = _method(auth.grant_role)
-    revoke_role = _method(auth.revoke_role)
-    add_role = _method(auth.add_role)
-    remove_role = _method(auth.remove_role)
-    get_role = _method(auth.get_role)
-    get_role_response = _method(auth.get_role_response)
-    list_roles = _method(auth.list_roles)
-    list_roles_response = _method(auth.list_roles_response)
-    grant_permission = _method(auth.grant_permission)
-    revoke_permission = _method(auth.revoke_permission)
 
     transactions = Transactions()
     """The comparisons and operations of kvorum.txn, as in python-etcd3."""

@@ -13,14 +13,12 @@ response or uses the client otherwise. Each call succeeds or fails on its own. I
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
-from typing import Any, Concatenate, TypeVar, cast
+from typing import Any, TypeVar
 
-from kvorum import etcd_pb2 as pb
 from kvorum._client.interfaces import SyncClient
-from kvorum.core import api
 from kvorum.core.api import Request
-from kvorum.core.call import Call
+from kvorum.sync.pending import Pending
+from kvorum.sync.pipeline_methods import RequestMethods
 
 __all__ = ["WINDOW", "Pending", "Pipeline"]
 
@@ -30,44 +28,7 @@ WINDOW = 4096
 """The most calls that a pipeline has in flight. Beyond that, it waits for a response before it queues another."""
 
 
-def _method[**P, T](build: Callable[P, Request[T]]) -> Callable[Concatenate[Pipeline, P], Pending[T]]:
-    def method(self: Pipeline, /, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
-        return self.call(build(*args, **kwargs))
-
-    api.describe(method, build, "Pending[{}]")
-    return method
-
-
-class Pending[T]:
-    """The future result of a pipelined call."""
-
-    __slots__ = ("_call", "_client", "_request", "checked")
-
-    def __init__(self, client: SyncClient, request: Request[T], call: Call) -> None:
-        self._client = client
-        self._request = request
-        self._call = call
-        self.checked = False
-        """Whether the program has called result()."""
-
-    def done(self) -> bool:
-        """Whether the call has finished, with a response or an error. Does not wait."""
-        return self._call.finished
-
-    def wait(self) -> None:
-        """Wait until the call is finished. Its deadline bounds the wait."""
-        self._client.wait(self._call)
-
-    def result(self) -> T:
-        """Wait for the response and return it. Raises the call's error."""
-        self.checked = True
-        self.wait()
-        if self._call.error is not None:
-            raise self._call.error
-        return api.read(self._request, self._call.reply)
-
-
-class Pipeline:
+class Pipeline(RequestMethods):
     """Queues calls without waiting for their responses. Not thread-safe.
 
     Leaving the `with` block waits for every response. It raises the first error of a call whose result() was never
@@ -90,20 +51,6 @@ class Pipeline:
         self._pending.append(pending)
         self._window.append(pending)
         return pending
-
-    get = _method(api.get)
-    get_response = _method(api.get_response)
-    get_prefix = _method(api.get_prefix)
-    get_prefix_response = _method(api.get_prefix_response)
-    get_range = _method(api.get_range)
-    get_range_response = _method(api.get_range_response)
-    put = _method(api.put)
-    put_if_not_exists = _method(api.put_if_not_exists)
-    replace = _method(api.replace)
-    delete = cast("api.DeleteMethod[Pending[bool], Pending[pb.DeleteRangeResponse]]", _method(api.delete))
-    delete_range = _method(api.delete_range)
-    delete_prefix = _method(api.delete_prefix)
-    transaction = _method(api.transaction)
 
     def wait(self) -> None:
         """Wait until every queued call is finished."""

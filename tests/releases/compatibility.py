@@ -51,6 +51,7 @@ REMOVED = {
     r".*:Pending\.seen .*": "`Pending.seen`",
     r".*:(Events|Responses)\.take\(.*": "`Responses.take()`",
     r".*:Call\.(again|begun|notify|parked|tries) .*": "`Call.again`, `begun`, `notify`, `parked`, `tries`",
+    r"^kvorum\.core\.api:describe\(.*": "`kvorum.core.api.describe()`",
     r"^message AuthRules\b.*": "`AuthRules`",
 }
 """The deliberate breaks since RELEASE. A key is a regular expression for what the recorded lines lose: whole lines, or
