@@ -25,6 +25,11 @@ public final class Op {
         return put(putRequest(key, value).build());
     }
 
+    /** Puts a key that is deleted when the lease ends. */
+    public static RequestOp put(String key, String value, Lease lease) {
+        return put(putRequest(key, value).setLease(lease.id()).build());
+    }
+
     public static RequestOp delete(DeleteRangeRequest request) {
         return RequestOp.newBuilder().setRequestDeleteRange(request).build();
     }
