@@ -5,7 +5,8 @@ public final class CompactedException extends RefusedException {
     private static final long serialVersionUID = 1;
     private final long compactRevision;
 
-    CompactedException(long compactRevision) {
+    /** An error with etcd's code and text. See {@link #compactRevision}. */
+    public CompactedException(long compactRevision) {
         super(Errors.OUT_OF_RANGE, Errors.COMPACTED);
         this.compactRevision = compactRevision;
     }

@@ -4,7 +4,8 @@ package io.kvorum;
 public sealed class RefusedException extends KvorumException permits CompactedException {
     private static final long serialVersionUID = 1;
 
-    RefusedException(int code, String text) {
+    /** An error with a gRPC status code, such as 7 for PERMISSION_DENIED, and a message. */
+    public RefusedException(int code, String text) {
         super(code, text, null);
     }
 }

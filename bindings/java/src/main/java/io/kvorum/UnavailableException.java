@@ -4,7 +4,8 @@ package io.kvorum;
 public final class UnavailableException extends KvorumException {
     private static final long serialVersionUID = 1;
 
-    UnavailableException(int code, String text) {
+    /** An error with a gRPC status code, such as 14 for UNAVAILABLE, and a message. */
+    public UnavailableException(int code, String text) {
         super(code, text, null);
     }
 }
