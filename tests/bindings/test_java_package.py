@@ -77,6 +77,14 @@ def test_the_jar_has_the_license() -> None:
         assert jar.read("META-INF/LICENSE") == (ROOT / "LICENSE").read_bytes()
 
 
+def test_the_build_has_jars_of_the_sources_and_the_javadoc() -> None:
+    require("java")
+    with zipfile.ZipFile(JAR.with_name("kvorum-sources.jar")) as jar:
+        assert {"io/kvorum/Client.java", "io/kvorum/proto/KeyValue.java"} <= set(jar.namelist())
+    with zipfile.ZipFile(JAR.with_name("kvorum-javadoc.jar")) as jar:
+        assert b"A client of a kvorum cluster." in jar.read("io/kvorum/Client.html")
+
+
 @pytest.mark.soak(except_for=["one"])
 @pytest.mark.parametrize("names", [["LockAndFollow"], list(OUTPUTS)], ids=["one", "all"])
 def test_the_programs_run_with_the_jar(tmp_path: Path, names: list[str]) -> None:
