@@ -18,12 +18,32 @@ TYPED = """
 import { Client, type KeyValue, op, prefix } from "kvorum";
 
 export async function use(client: Client): Promise<[KeyValue[], bigint]> {
-  const lock = await client.lock("name");
+  await using lock = await client.lock("name");
   await client.txn().if(lock.held).do(op.put("key", "value")).commit();
   // @ts-expect-error A value is not a number.
   await client.put("key", 1);
   return [(await client.range(prefix(""))).kvs, (await client.lease(5)).id];
 }
+"""
+
+DISPOSING = """
+import { Client, prefix } from "kvorum";
+
+await using client = new Client({ endpoints: process.argv[2] });
+const keys = prefix("disposed/");
+let events;
+try {
+  await using lease = await client.lease(600);
+  await client.put("disposed/leased", "", { lease });
+  await using lock = await client.lock("disposed/lock");
+  await using leadership = await client.election("disposed/election").campaign("ada");
+  await using watch = await client.watch("disposed/quiet");
+  events = Array.fromAsync(watch);
+  throw new Error(`${(await client.range(keys)).count} keys`);
+} catch (error) {
+  console.log(error.message);
+}
+console.log(`${(await client.range(keys)).count} keys`, await events);
 """
 
 
@@ -62,14 +82,21 @@ def test_the_examples_run(project: Path, cluster: Cluster) -> None:
     assert re.fullmatch(r"process \d+ leads with token \d+\n", output("election.cjs"))
 
 
+@pytest.mark.routes("native")
+def test_await_using_ends_what_a_failed_block_has_begun(project, cluster):
+    """The program ends only if its client is closed."""
+    (project / "disposing.mjs").write_text(DISPOSING)
+    assert run(["node", "disposing.mjs", cluster.endpoint(0)], project).splitlines() == ["3 keys", "0 keys []"]
+
+
 @pytest.mark.soak
 @pytest.mark.routes("native")
 def test_the_programs_of_the_manual_print_what_their_comments_say(project: Path, cluster: Cluster) -> None:
     first, *further = EXAMPLES
     assert further
     lines = first.splitlines(keepends=True)
-    start = "".join(lines[:-4])  # each further example replaces the three lines before the last
-    for program in (first, *(start + example + lines[-1] for example in further)):
+    start = "".join(lines[:-3])  # each further example replaces the last three lines
+    for program in (first, *(start + example for example in further)):
         (project / "program.mjs").write_text(program)
         expected = re.findall(r"console\.log\(.*// (.*)", program)
         assert expected

@@ -3,15 +3,10 @@
 const { Client } = require("kvorum");
 
 async function main() {
-  const client = new Client({ endpoints: process.argv[2] });
-  try {
-    const election = client.election("example/election");
-    const leadership = await election.campaign(`process ${process.pid}`, { ttl: 10 });
-    console.log(`${(await election.leader()).value} leads with token ${leadership.token}`);
-    await leadership.release();
-  } finally {
-    await client.close();
-  }
+  await using client = new Client({ endpoints: process.argv[2] });
+  const election = client.election("example/election");
+  await using leadership = await election.campaign(`process ${process.pid}`, { ttl: 10 });
+  console.log(`${(await election.leader()).value} leads with token ${leadership.token}`);
 }
 
 main();

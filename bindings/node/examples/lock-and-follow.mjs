@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client, op, prefix } from "kvorum";
 
 const [endpoints, writes = "3"] = process.argv.slice(2);
-const client = new Client({ endpoints });
+await using client = new Client({ endpoints });
 
 async function write(lock) {
   for (let step = 1; step <= Number(writes); step++) {
@@ -25,15 +25,7 @@ async function follow(watch) {
   }
 }
 
-try {
-  const lock = await client.lock("example/lock", { ttl: 10 });
-  console.log(`holding the lock with token ${lock.token}`);
-  try {
-    const watch = await client.watch(prefix("example/jobs/"), { signal: lock.signal });
-    await Promise.all([write(lock), follow(watch)]);
-  } finally {
-    await lock.release();
-  }
-} finally {
-  await client.close();
-}
+await using lock = await client.lock("example/lock", { ttl: 10 });
+console.log(`holding the lock with token ${lock.token}`);
+await using watch = await client.watch(prefix("example/jobs/"), { signal: lock.signal });
+await Promise.all([write(lock), follow(watch)]);

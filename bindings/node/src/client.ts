@@ -219,4 +219,9 @@ export class Client {
   close(): Promise<void> {
     return this.#isView ? Promise.resolve() : this.#transport.close();
   }
+
+  /** Closes the client, for `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
 }

@@ -145,6 +145,11 @@ export class Lease {
     }
   }
 
+  /** Revokes the lease, for `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.revoke();
+  }
+
   /** @internal Revokes the lease, but does not wait for that during an outage. */
   async discard(): Promise<void> {
     await this.revoke({ timeout: RENEWAL_TIMEOUT_MILLISECONDS }).catch(ignore);

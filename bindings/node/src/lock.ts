@@ -26,4 +26,9 @@ export class Lock {
   release(): Promise<boolean> {
     return this.#entry.leave();
   }
+
+  /** Releases the lock, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.release();
+  }
 }

@@ -144,6 +144,12 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.#stop.abort(CLOSED);
   }
 
+  /** Closes the watch, for `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    this.close();
+    return Promise.resolve();
+  }
+
   async *[Symbol.asyncIterator](): AsyncGenerator<WatchEvent, void, undefined> {
     for await (const events of this.batches()) {
       for (const event of events) {
