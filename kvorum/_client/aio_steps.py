@@ -3,11 +3,11 @@
 A recipe is a generator that yields *steps*, such as requests and waits (kvorum._client.steps). A step is *shielded* if
 a cancellation does not interrupt it.
 
-A write is always shielded: the task waits for the response, up to the client's timeout, so that the recipe can undo the
-write. If run() has an `undo` function, which cleans up in the background, a cancelled task waits only CANCEL_SECONDS
-for each step.
+A write is always shielded: the task waits for the response, so that the recipe can undo the write. But a cancelled task
+waits only briefly (kvorum._client.cancellation). After that, the cancellation is raised in every step, as a
+KeyboardInterrupt may be in the synchronous client, and the rest of the cleanup is left to the lease renewer.
 
-The cancellation is raised in the recipe once. During a read or a wait, it is raised immediately. During a write, it is
+Until then, it is raised in the recipe once. During a read or a wait, it is raised immediately. During a write, it is
 raised in place of the next step. That next step must therefore not be a cleanup step: a recipe yields None before it
 starts to clean up. All later steps are shielded, so a second cancellation does not interrupt the cleanup. The exception
 is a Pause, which raises the cancellation again, so that a cancelled task repeats no write.
@@ -20,13 +20,12 @@ import math
 from collections.abc import Callable
 from typing import Any
 
+from kvorum._client.cancellation import Cancellation
 from kvorum._client.interfaces import AsyncClient
 from kvorum._client.steps import Blocking, CallDeadline, Deadline, Grant, NextPart, Pause, Step, Steps, WatchOnce
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed
 from kvorum.errors import Unreachable
-
-CANCEL_SECONDS = 1.0
 
 
 async def run[T](
@@ -40,22 +39,20 @@ async def run[T](
       shielded: a cancellation does not stop the recipe, for recipes that only clean up.
     """
     try:
-        return await _run(client, steps, shielded, None if undo is None else CANCEL_SECONDS)
+        return await _run(client, steps, shielded)
     except BaseException:
         if undo is not None:
             undo()
         raise
 
 
-async def _run[T](client: AsyncClient, steps: Steps[T], shielded: bool, patience: float | None) -> T:
+async def _run[T](client: AsyncClient, steps: Steps[T], shielded: bool) -> T:
     """Perform each step that the recipe yields, send it the result or the error, and return the recipe's result.
 
-    A shielded step runs in a task of its own. A cancellation is remembered in `cancelled`, thrown into the recipe as
-    the module's docstring describes, and raised to the caller when the recipe has ended.
-
-    `patience` is how many seconds a shielded step may still take after a cancellation. None sets no limit.
+    A cancellation is recorded, thrown into the recipe as the module's docstring describes, and raised to the caller
+    when the recipe has ended.
     """
-    cancelled: asyncio.CancelledError | None = None
+    cancellation = Cancellation()
     resume: Callable[[Any], Step] = steps.send
     outcome: Any = None
     deadline = Deadline()
@@ -63,31 +60,24 @@ async def _run[T](client: AsyncClient, steps: Steps[T], shielded: bool, patience
         try:
             step = resume(outcome)
         except StopIteration as done:
-            if cancelled is not None:
-                raise cancelled from None
+            if cancellation.error is not None:
+                raise cancellation.error from None
             returned: T = done.value
             return returned
         except Exception as error:
-            if cancelled is not None:
-                raise cancelled from error
+            if cancellation.error is not None:
+                raise cancellation.error from error
             raise
         # Raise a remembered cancellation in the recipe, in place of this step. Its cleanup steps are shielded.
-        if cancelled is not None and (not shielded or isinstance(step, Pause)):
+        if cancellation.error is not None and (not shielded or isinstance(step, Pause)):
             shielded = True
             resume = steps.throw
-            outcome = cancelled
+            outcome = cancellation.error
             continue
         deadline = step if isinstance(step, Deadline) else deadline
         try:
             if shielded or _changes(step):
-                task = asyncio.get_running_loop().create_task(_do(client, step, deadline))
-                while not task.done():
-                    try:
-                        await asyncio.wait([task], timeout=None if cancelled is None else patience)
-                        task.cancel()  # no effect unless `patience` has run out
-                    except asyncio.CancelledError as stop:
-                        cancelled = stop
-                outcome = task.result()
+                outcome = await cancellation.shield(_do(client, step, deadline))
             else:
                 outcome = await _do(client, step, deadline)
             resume = steps.send
@@ -97,10 +87,10 @@ async def _run[T](client: AsyncClient, steps: Steps[T], shielded: bool, patience
             resume = steps.throw
             outcome = error
             if isinstance(error, asyncio.CancelledError):
-                cancelled = error
-            if cancelled is not None and not shielded:  # a write that failed while the task was cancelled
+                cancellation.record(error)
+            if cancellation.error is not None and not shielded:  # a write that failed while the task was cancelled
                 shielded = True
-                outcome = cancelled
+                outcome = cancellation.error
 
 
 def _changes(step: Step) -> bool:

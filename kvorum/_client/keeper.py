@@ -2,9 +2,24 @@
 
 from __future__ import annotations
 
+from time import monotonic
+
+from kvorum._client.interfaces import KeptLease
 from kvorum._client.renewer import Renewer
+from kvorum.core import api
 from kvorum.core.ending import Ending
 from kvorum.core.lease import Cleanup, HeldLease, LeaseHandle
+from kvorum.errors import KvorumError, LeaseNotFound
+
+
+def revocation(lease: KeptLease) -> Cleanup:
+    """A Cleanup that revokes a lease which is no longer renewed. It is needed until the lease's TTL has passed."""
+    expiry = monotonic() + lease.ttl
+    return Cleanup(api.revoke_lease(lease.id), _is_revoked, lambda: monotonic() < expiry)
+
+
+def _is_revoked(outcome: object) -> bool:
+    return not isinstance(outcome, KvorumError) or isinstance(outcome, LeaseNotFound)
 
 
 class BaseKeeper:

@@ -21,7 +21,14 @@ def pairs(parts: Iterator[pb.RangeResponse]) -> Generator[tuple[bytes, KVMetadat
 @guarded_async
 async def async_pairs(parts: AsyncGenerator[pb.RangeResponse]) -> AsyncGenerator[tuple[bytes, KVMetadata]]:
     """As pairs(), for the asyncio client."""
+    import asyncio  # lazily, to keep the import of the synchronous client fast
+
+    from kvorum._client.pacing import Pacer
+
+    pacer = Pacer()
     async with aclosing(parts):
         async for part in parts:
             for pair in results.pairs(part):
+                if pacer.is_due():
+                    await asyncio.sleep(0)
                 yield pair

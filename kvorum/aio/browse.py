@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import TypeVar
 
 from kvorum._client.iterators import guarded_async
+from kvorum._client.pacing import Pacer
 from kvorum.core import browse
 from kvorum.core.api import Request
 from kvorum.core.browse import DiskUsage, History, Plan, Usage
@@ -32,9 +34,12 @@ class BrowseMethods(ABC):
         self, prefix: Key = b"", *, separator: Key = b"/", timeout: float | None = None
     ) -> AsyncGenerator[bytes]:
         """Iterate over the keys and folders one level below `prefix`. See kvorum.Client.ls()."""
+        pacer = Pacer()
         async with aclosing(self._pages(browse.list_pages(prefix, separator, timeout))) as pages:
             async for page in pages:
                 for name in page.names:
+                    if pacer.is_due():
+                        await asyncio.sleep(0)
                     yield name
 
     async def du(

@@ -16,8 +16,9 @@ from typing import Any, cast
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.cancellation import Cancellation
 from kvorum._client.interfaces import RenewerClient
-from kvorum._client.keeper import BaseKeeper
+from kvorum._client.keeper import BaseKeeper, revocation
 from kvorum._client.renewer import Renewer
 from kvorum._connections import waiting
 from kvorum.core import api
@@ -73,9 +74,22 @@ class Lease(LeaseHandle):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Revoke the lease. An unreachable cluster is not an error, because the lease expires anyway."""
-        with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, KeyRefused, ClientClosed):
-            await self.revoke()
+        """Revoke the lease, also if the task is cancelled.
+
+        An unreachable cluster is not an error, because the lease expires anyway.
+        """
+        self.let_go()
+        cancellation = Cancellation()
+        try:
+            await cancellation.shield(self.revoke())
+        except errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, KeyRefused, ClientClosed:
+            pass
+        except asyncio.CancelledError:
+            self._keeper.finish(revocation(self))
+            raise
+        finally:
+            if cancellation.error is not None:
+                raise cancellation.error
 
 
 class LeaseKeeper(BaseKeeper):

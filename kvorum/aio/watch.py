@@ -9,6 +9,7 @@ from random import Random
 
 from kvorum import errors
 from kvorum._client.interfaces import AsyncClient
+from kvorum._client.pacing import Pacer
 from kvorum._connections.transport import WatchTransport
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.core.channel import Channel
@@ -202,6 +203,7 @@ class Responses(AsyncIterator[WatchResponse]):
         self._changed = asyncio.Event()
         self._end: KvorumError | None = None
         self._cancelled = False
+        self._pacer = Pacer()
 
     async def start(self) -> None:
         """Create the watch, unless it is already started.
@@ -239,6 +241,8 @@ class Responses(AsyncIterator[WatchResponse]):
 
     async def __anext__(self) -> WatchResponse:
         await self.start()
+        if self._arrived and self._pacer.is_due():
+            await asyncio.sleep(0)
         while not self._arrived and not self._cancelled and self._end is None:
             self._changed.clear()
             await self._changed.wait()
@@ -269,6 +273,7 @@ class Events(AsyncIterator[Event]):
     def __init__(self, responses: Responses) -> None:
         self._responses = responses
         self._events: deque[Event] = deque()
+        self._pacer = Pacer()
 
     def start(self) -> Awaitable[None]:
         """Create the watch, unless it is already started. Await the result. Raises like Responses.start()."""
@@ -287,6 +292,8 @@ class Events(AsyncIterator[Event]):
         self.cancel()
 
     async def __anext__(self) -> Event:
+        if self._events and self._pacer.is_due():
+            await asyncio.sleep(0)
         while not self._events:
             self._events.extend((await self._responses.__anext__()).events)
         return self._events.popleft()

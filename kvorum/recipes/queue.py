@@ -39,6 +39,7 @@ from typing import Any
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum._client.interfaces import Keeper, KeptLease
+from kvorum._client.keeper import revocation
 from kvorum._client.steps import PAUSE_SECONDS, Grant, Pause, Steps, WatchOnce, is_outage
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
@@ -332,12 +333,10 @@ class QueueEntry:
         self._give_up()
         if self._removed or self._lease is None:
             return
-        lease = self._lease
-        since = monotonic()
         lease_ending = self._lease_ending
         # The three cases of the module's docstring. A cleanup is not needed once the lease has ended with its keys.
         if self._owns_lease:
-            cleanup = Cleanup(api.revoke_lease(lease.id), _is_revoked, lambda: monotonic() < since + lease.ttl)
+            cleanup = revocation(self._lease)
         elif self.revision:
             cleanup = Cleanup(self._delete(self._keeper.prefix), _is_response, lambda: not lease_ending.happened)
         elif self._joins_in_doubt:
@@ -425,10 +424,6 @@ def _random_suffix() -> bytes:
 
 def _is_response(outcome: object) -> bool:
     return not isinstance(outcome, KvorumError)
-
-
-def _is_revoked(outcome: object) -> bool:
-    return _is_response(outcome) or isinstance(outcome, LeaseNotFound)
 
 
 def key_of(prefix: bytes, lease: KeptLease) -> bytes:

@@ -77,7 +77,7 @@ def listing(keeper: Keeper, key: bytes, metadata: Key, ttl: int) -> Steps[LeaseH
         lease.let_go()
         raise
     except BaseException:
-        yield from end(lease)
+        yield from end(keeper, lease)
         raise
     return lease
 
@@ -121,7 +121,7 @@ class Instance:
             try:
                 self._register()
                 if self._closed.is_set():  # close() may have missed this lease
-                    run(self._client, end(self._lease))
+                    run(self._client, end(self._client._keeper, self._lease))
                 return
             except ClientClosed:
                 return
@@ -132,7 +132,7 @@ class Instance:
     def close(self) -> None:
         """Remove the instance from the service."""
         self._closed.set()
-        run(self._client, end(self._lease), self._lease.let_go)
+        run(self._client, end(self._client._keeper, self._lease), self._lease.let_go)
 
     def __enter__(self) -> Instance:
         return self

@@ -20,7 +20,8 @@ import contextlib
 from time import monotonic
 from typing import Any
 
-from kvorum._client.interfaces import KeptLease
+from kvorum._client.interfaces import Keeper, KeptLease
+from kvorum._client.keeper import revocation
 from kvorum._client.steps import PAUSE_SECONDS, CallDeadline, Grant, Pause, Steps
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed
@@ -93,8 +94,16 @@ def _is_transient(error: Exception) -> bool:
     return isinstance(error, Unavailable | KeyRefused) and error.code is Code.UNAVAILABLE
 
 
-def end(lease: KeptLease) -> Steps[None]:
-    """Revoke a lease that the recipe has granted. An unreachable cluster is not an error: the lease expires anyway."""
+def end(keeper: Keeper, lease: KeptLease) -> Steps[None]:
+    """Revoke a lease that the recipe has granted. If that fails or is interrupted, the lease renewer does it.
+
+    An unreachable cluster is not an error.
+    """
     lease.let_go()
-    with contextlib.suppress(LeaseNotFound, Unavailable, Ambiguous, KeyRefused, ClientClosed):
-        yield from Write(api.revoke_lease(lease.id)).resolve()
+    try:
+        with contextlib.suppress(LeaseNotFound, ClientClosed):
+            yield from Write(api.revoke_lease(lease.id)).resolve()
+    except BaseException as error:
+        keeper.finish(revocation(lease))
+        if not isinstance(error, Unavailable | Ambiguous | KeyRefused):
+            raise

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator
 from typing import Unpack
 
 from kvorum._client.aio_steps import run
 from kvorum._client.interfaces import AsyncClient
 from kvorum._client.iterators import guarded_async
+from kvorum._client.pacing import Pacer
 from kvorum.txn import Key
 from kvorum.undo.applying import Progress
 from kvorum.undo.backups import Path
@@ -26,7 +28,9 @@ class Plan(BasePlan):
         self._client = client
 
     async def apply(self, *, skip_conflicts: bool = False, progress: Progress | None = None) -> None:
-        """Make the writes, as kvorum.undo.Plan.apply() does. A cancellation waits for the transaction in flight.
+        """Make the writes, as kvorum.undo.Plan.apply() does.
+
+        A cancellation waits up to a second for the transaction in flight.
 
         With `skip_conflicts`, keys that others have changed are left as they are, instead of raising Conflict.
         """
@@ -46,6 +50,9 @@ async def plan_undo(client: AsyncClient, prefix: Key, **options: Unpack[UndoOpti
 
 @guarded_async
 async def differences(client: AsyncClient, diff: Diff) -> AsyncGenerator[Difference]:
+    pacer = Pacer()
     while page := await run(client, diff.page()):
         for difference in page:
+            if pacer.is_due():
+                await asyncio.sleep(0)
             yield difference

@@ -10,7 +10,8 @@
 A property of a synchronous recipe that reads from the cluster is a method here: `await counter.value()`.
 
 If a task is cancelled while it waits in a lock, a campaign, a double barrier or a registration, it rolls back: it
-leaves the queue and revokes the recipe's lease. If no node responds, the client finishes that in the background.
+leaves the queue and revokes the recipe's lease. If no node responds within a second, the task ends, and the client
+finishes that in the background.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._client.aio_steps import run
 from kvorum._client.interfaces import AsyncClient, KeptLease
 from kvorum._client.iterators import GuardedAsyncGenerator, async_generator_function
+from kvorum._client.pacing import Pacer
 from kvorum._client.steps import within
 from kvorum._connections import waiting
 from kvorum.core.ending import ClientClosed
@@ -124,6 +126,7 @@ class Election(BaseElection):
 
         Waits for a leader, watches its key until the key is deleted or the watch is compacted, and starts over.
         """
+        pacer = Pacer()
         while True:
             found = await run(self._client, self._await_leader())
             if observed.is_new(found):
@@ -135,6 +138,8 @@ class Election(BaseElection):
                         proclaimed, gone = proclaimed_in(response)
                         for value in filter(observed.is_new, proclaimed):
                             yield convert(value)
+                            if pacer.is_due():
+                                await asyncio.sleep(0)
                         if gone:
                             break
 
@@ -281,7 +286,7 @@ class Instance:
             lease = self._lease
             self._lease = None
             if lease is not None:
-                await run(self._client, end(lease), shielded=True)
+                await run(self._client, end(self._client._keeper, lease), shielded=True)
 
     async def __aenter__(self) -> Instance:
         return self

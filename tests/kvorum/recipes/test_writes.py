@@ -371,3 +371,62 @@ def test_a_cancelled_release_does_not_start_the_timeout_again(network):
     with pytest.raises(asyncio.CancelledError):
         done(release())
     assert len(network.delayed) == 1
+
+
+async def cancel_at_every_turn(task):
+    """Cancel as anyio does, and return the message of the CancelledError that the task ends with."""
+    async with asyncio.timeout(HANG_SECONDS / 2):
+        while task.cancel("scope"):
+            await asyncio.sleep(0)
+    with pytest.raises(asyncio.CancelledError) as raised:
+        task.result()
+    return raised.value.args
+
+
+@pytest.mark.parametrize("answered", range(4))
+@pytest.mark.parametrize("kind", ["lock", "lock on a lease", "election", "double barrier", "service"])
+def test_repeated_cancellations_do_not_prolong_a_cleanup_in_an_outage(network, monkeypatch, kind, answered):
+    """After `answered` requests, the cluster applies one more, and responds no longer. The renewer removes the key."""
+    monkeypatch.setattr("kvorum._client.cancellation.CANCEL_SECONDS", 0.002)
+    requests = itertools.count()
+    stalled = asyncio.Event()
+
+    async def stall():
+        stalled.set()
+        await asyncio.Event().wait()
+
+    async def send(function, *arguments):
+        number = next(requests)
+        response = function(*arguments) if number <= answered else None
+        return response if number < answered else await stall()
+
+    async def use():
+        client = SimpleNamespace(
+            _keeper=network,
+            timeout=network.timeout,
+            call=lambda request: send(network.call, request),
+            lease=lambda ttl, timeout: send(network.lease, ttl),
+        )
+        if kind == "service":
+            context = await aio.Service(client, "r").register("a")
+        elif kind == "election":
+            context = aio.Election(client, "r")
+            await context.campaign("a")
+        elif kind == "double barrier":
+            await aio.DoubleBarrier(client, "r", 2, network.lease(60)).enter()
+        else:
+            context = await aio.Lock(client, "r", lease=None if kind == "lock" else network.lease(60)).take()
+        async with context:
+            await stall()
+
+    async def main():
+        task = asyncio.create_task(use())
+        await stalled.wait()
+        assert await cancel_at_every_turn(task) == ("scope",), "anyio knows its cancellation by the message"
+
+    monkeypatch.setattr("kvorum._client.aio_steps._watch_once", lambda *_: stall())
+    done(main())
+    for cleanup in network.cleanups:
+        with contextlib.suppress(errors.LeaseNotFound):
+            network.apply(cleanup.request)
+    assert network.values() == []
