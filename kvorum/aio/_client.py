@@ -11,7 +11,7 @@ import asyncio
 import functools
 import io
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import aclosing, asynccontextmanager
 from typing import IO, TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
@@ -43,7 +43,7 @@ from kvorum.sync.client import Client as SyncClient
 from kvorum.txn import Key, Transactions, Txn
 
 if TYPE_CHECKING:
-    from kvorum.recipes.aio import Lock
+    from kvorum.recipes.aio import Lock, Update
     from kvorum.undo import Difference, UndoOptions
     from kvorum.undo.aio import Plan
 
@@ -122,6 +122,24 @@ class Client(BaseClient, RequestMethods, BrowseMethods):
     def txn(self) -> Txn[Coroutine[Any, Any, results.TxnResult]]:
         """Return a transaction builder: `await client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
+
+    async def update(self, function: Callable[[Update], Awaitable[T]], *, timeout: float | None = None) -> T:
+        """Change several keys atomically, and return the result of `function`.
+
+        The function reads and writes through its argument, a kvorum.recipes.aio.Update. It runs again if a key that it
+        has read changes before the commit. If it raises, nothing is written. A cancellation during the commit
+        leaves the outcome open.
+
+        Args:
+          timeout: covers all runs. When it has passed, the function is cancelled.
+        Raises:
+          Unavailable: nothing was written, for example because the timeout has passed.
+          Ambiguous: the update may have been applied, at most once.
+          TooManyOps: the function has read or written more keys than --max-txn-ops allows, by default 128.
+        """
+        from kvorum.recipes.aio.atomic import run_update  # lazily, as in lock()
+
+        return await run_update(self, function, timeout)
 
     def namespace(self, prefix: Key) -> Self:
         """A client in which every key is under `prefix`.

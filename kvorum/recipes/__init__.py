@@ -7,11 +7,13 @@
     Counter        a number that many clients add to
     View           a dict of the keys under a prefix, kept up to date by a watch
     Service        service discovery: register an instance, list all live instances
+    Update         what the function of a client's update() reads and writes through
 
 Each recipe takes a client and a key name. Lock and Election use the same keys as etcd's own recipes, so programs in
 other languages can take part. kvorum.recipes.aio has the same recipes for the asyncio client.
 """
 
+from kvorum.recipes.atomic import Update
 from kvorum.recipes.barrier import Barrier, DoubleBarrier
 from kvorum.recipes.counter import Counter
 from kvorum.recipes.election import Election, Leader, NotLeading
@@ -31,5 +33,6 @@ __all__ = [
     "LockLost",
     "NotLeading",
     "Service",
+    "Update",
     "View",
 ]

@@ -37,7 +37,7 @@ from kvorum.sync.watch_thread import WatchThread
 from kvorum.txn import Key, Transactions, Txn
 
 if TYPE_CHECKING:
-    from kvorum.recipes import Lock
+    from kvorum.recipes import Lock, Update
     from kvorum.undo import Difference, Plan, UndoOptions
 
 __all__ = ["SUBMITTED_MAX", "Client", "client"]
@@ -123,6 +123,23 @@ class Client(BaseClient, RequestMethods, WatchMethods, BrowseMethods):
     def txn(self) -> Txn[results.TxnResult]:
         """Return a transaction builder: `client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
         return Txn(self.transaction)
+
+    def update(self, function: Callable[[Update], T], *, timeout: float | None = None) -> T:
+        """Change several keys atomically, and return the result of `function`.
+
+        The function reads and writes through its argument, a kvorum.recipes.Update. It runs again if a key that it
+        has read changes before the commit. If it raises, nothing is written.
+
+        Args:
+          timeout: covers all runs. It does not interrupt the function, but nothing is written after it.
+        Raises:
+          Unavailable: nothing was written, for example because the timeout has passed.
+          Ambiguous: the update may have been applied, at most once.
+          TooManyOps: the function has read or written more keys than --max-txn-ops allows, by default 128.
+        """
+        from kvorum.recipes.atomic import run_update  # lazily, as in lock()
+
+        return run_update(self, function, timeout)
 
     def namespace(self, prefix: Key) -> Self:
         """A client in which every key is under `prefix`.

@@ -20,6 +20,7 @@ from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.recipes import Leader
 from kvorum.recipes import aio as aio_recipes
 from kvorum.results import DeleteEvent, Event
+from tests.bindings.driven_updates import Updates
 from tests.support import shared_name
 
 Json = dict[str, Any]
@@ -133,6 +134,7 @@ class Commands:
         self._leases: dict[str, Any] = {}
         self._holders: dict[str, Any] = {}
         self._enders: dict[str, Callable[[], Awaitable[object]]] = {}
+        self._updates = Updates(emit)
 
     async def call(self, method: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         """Call a method of the binding that waits."""
@@ -233,6 +235,14 @@ class Commands:
         if command["op"] == "delete":
             return txn.delete(*selection(command), command.get("prev_kv", False))
         return txn.txn(*self._txn_arguments(command))
+
+    async def do_update(self, client: Any, command: Json) -> Json:
+        function = self._updates.awaiting if isinstance(client, aio.Client) else self._updates.blocking
+        result = await self.call(client.update, lambda update: function(command, update), timeout=timeout(command))
+        return {"value": result}
+
+    async def do_in_update(self, _: object, command: Json) -> Json:
+        return await self._updates.perform(command, self.call)
 
     async def do_compact(self, client: Any, command: Json) -> None:
         await self.call(client.compact, int(command["revision"]), timeout=timeout(command))

@@ -26,6 +26,7 @@ import {
   rangeOptions,
   result,
 } from "./commands";
+import { driven, inUpdate } from "./updates";
 
 const clients = new Map<string, Client>();
 /** What the commands use: the client, or its view under a namespace. */
@@ -166,6 +167,12 @@ async function execute(command: Command, controller: AbortController): Promise<o
       return withRevision({ type: "delete", ...(await client.delete(keys(command), { prevKv, ...call })) });
     case "txn":
       return withRevision({ type: "txn", ...(await transaction(client, command).commit(call)) });
+    case "update": {
+      const body = driven((run) => print({ notice: handle, run }));
+      return { value: await client.update(body, call) };
+    }
+    case "in_update":
+      return inUpdate(command);
     case "compact":
       return client.compact(Number(command.revision), call);
     case "grant": {

@@ -16,6 +16,7 @@ import { type CurveOptions, loadCurveKeys } from "./transport/curve";
 import { methods } from "./transport/methods";
 import { Transport } from "./transport/transport";
 import { Txn } from "./txn";
+import { Update } from "./update";
 import { Watch, type WatchOptions } from "./watch";
 
 export interface ClientOptions {
@@ -152,6 +153,15 @@ export class Client {
 
   txn(): Txn {
     return new Txn(this.#channel);
+  }
+
+  /**
+   * Changes several keys atomically, and resolves with the function's result. The function reads and writes through its
+   * argument, and runs again if a key that it has read changes before the commit. If it throws, nothing is written.
+   * `timeout` covers all runs. Only after an AmbiguousError or an abort may the update have been applied, at most once.
+   */
+  update<T>(body: (update: Update) => T | PromiseLike<T>, options: CallOptions = {}): Promise<T> {
+    return Update.run(this.#transport.calls, this.#channel, body, options);
   }
 
   /** Discards the history before `revision`. */

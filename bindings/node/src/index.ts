@@ -22,4 +22,5 @@ export type { DeleteOptions, GetOptions, PutOptions, RangeOptions } from "./requ
 export type { DeleteResult, KeyValue, OpResult, PutResult, RangeResult, TxnResult } from "./results";
 export type { CurveOptions } from "./transport/curve";
 export { compare, type Comparison, op, type Operation, type Operator, type Txn } from "./txn";
+export type { Update } from "./update";
 export type { Watch, WatchEvent, WatchOptions } from "./watch";

@@ -31,6 +31,7 @@ from kvorum._client.steps import within
 from kvorum._connections import waiting
 from kvorum.core.ending import ClientClosed
 from kvorum.errors import Compacted, KvorumError
+from kvorum.recipes.aio.atomic import Update
 from kvorum.recipes.aio.lock import Hold, Lock
 from kvorum.recipes.aio.view import View
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
@@ -54,6 +55,7 @@ __all__ = [
     "LockLost",
     "NotLeading",
     "Service",
+    "Update",
     "View",
 ]
 

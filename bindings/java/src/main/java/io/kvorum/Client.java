@@ -157,6 +157,18 @@ public final class Client implements AutoCloseable {
         return call(Txn.methodOf(txn.build()), namespace.add(txn.build()), TxnResponse.parser(), namespace::strip);
     }
 
+    /**
+     * Changes several keys atomically, and returns the function's result. The function reads and writes through its
+     * argument, and runs again if a key that it has read changes before the commit. If it throws, nothing is written.
+     *
+     * <p>This method blocks, and runs the function on the calling thread. The client's timeout covers all runs. An
+     * interrupt ends it with a {@link java.util.concurrent.CancellationException}. Only after that or an
+     * {@link AmbiguousException} may the update have been applied, at most once.
+     */
+    public <T> T update(Function<? super Update, ? extends T> function) {
+        return Update.run(this, function);
+    }
+
     /** Discards the history before the revision. */
     public CompletableFuture<CompactionResponse> compact(long revision) {
         return call(Method.COMPACT, CompactionRequest.newBuilder().setRevision(revision).build(),

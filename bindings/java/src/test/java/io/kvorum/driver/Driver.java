@@ -46,6 +46,7 @@ public final class Driver {
     private final Set<String> ended = new HashSet<>();
     private final Map<Long, CompletableFuture<?>> running = new ConcurrentHashMap<>();
     private final ExecutorService threads = Executors.newCachedThreadPool();
+    private final Updates updates = new Updates();
 
     /** The client's own future, which {@code cancel} acts on, and its result as JSON. */
     private record Started(CompletableFuture<?> future, CompletableFuture<JsonObject> result) { }
@@ -132,6 +133,8 @@ public final class Driver {
             case "stream" -> of(CompletableFuture.supplyAsync(
                     () -> client.stream(command.keys(), command.number("revision")).toList(), threads),
                     pairs -> Results.object("pairs", pairs));
+            case "update" -> of(updates.start(client, run -> notice(handle, "run", run)), result -> result);
+            case "in_update" -> of(updates.perform(command), result -> result);
             case "compact" -> empty(client.compact(command.number("revision")));
             case "grant" -> of(client.grant(command.ttl()),
                     lease -> Results.object("lease", lease.getID(), "ttl", lease.getTTL()));
