@@ -28,6 +28,7 @@ class View(BaseView):
 class _ViewResponses(Responses):
     def __init__(self, responses: Responses, namespace: Namespace) -> None:
         self._responses = responses
+        self._watch = responses._watch
         self._namespace = namespace
 
     async def start(self) -> None:

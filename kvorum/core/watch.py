@@ -80,6 +80,7 @@ class Watch:
         "_fragment_bytes",
         "_fragments",
         "_refused_tokens",
+        "changed",
         "delivered_bytes",
         "next",
         "progress_requested",
@@ -120,6 +121,8 @@ class Watch:
         if self.request.range_end not in (b"", b"\0") and self.request.range_end <= self.request.key:
             raise ValueError("the range to watch is empty: its end is not after its start")
         self.next = start_revision
+        self.changed = 0
+        """The revision of the last event that a stream has delivered. It is set before `next`, for other threads."""
         self.seen = 0
         """The highest revision that the cluster has shown to this watch."""
         self.state = State.WAITING
@@ -190,11 +193,13 @@ class Watch:
         self.seen = max(self.seen, header.revision)
         if self._fragments:
             whole = WatchResponse(header, [*self._fragments, *events]), size + self._fragment_bytes
-            self.next = (events or self._fragments)[-1].kv.mod_revision + 1
+            self.changed = (events or self._fragments)[-1].kv.mod_revision
+            self.next = self.changed + 1
             self.drop_fragments()
             return whole
         if events:
-            self.next = events[-1].kv.mod_revision + 1
+            self.changed = events[-1].kv.mod_revision
+            self.next = self.changed + 1
             return WatchResponse(header, events), size
         if not response.HasField("all_streams"):  # the gRPC bridge marks progress that may have overtaken events
             self.progress(header.revision)

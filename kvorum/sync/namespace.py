@@ -74,6 +74,7 @@ class _ViewCall:
 class _ViewResponses(Responses):
     def __init__(self, responses: Responses, namespace: Namespace) -> None:
         self._responses = responses
+        self._watch = responses._watch
         self._namespace = namespace
 
     def cancel(self) -> None:

@@ -32,7 +32,7 @@ def ends_reload(error, refusals):
 def test_a_refused_key_is_outlasted_for_a_while_and_a_lost_permission_is_not(reload, monkeypatch):
     monkeypatch.setattr(aio_view, "RETRY_SECONDS", 0)
     monkeypatch.setattr(view, "time", Mock(monotonic=itertools.count(step=30).__next__))
-    success = (Mock(), Mock())
+    success = Mock()
     reload([*[errors.Unreachable(), KEY_REFUSED, KEY_REFUSED] * 10, success])
     with pytest.raises(errors.PermissionDenied):
         reload([errors.PermissionDenied(), success])
@@ -42,12 +42,10 @@ def test_a_refused_key_is_outlasted_for_a_while_and_a_lost_permission_is_not(rel
 
 def test_a_watch_that_has_given_up_on_the_key_ends_the_view_without_a_reload():
     mock = MagicMock(_closed=False)
-    mock._responses.__iter__.side_effect = KEY_REFUSED
+    mock._follow_watch.side_effect = KEY_REFUSED
     mock._reload.side_effect = AssertionError
     view.View._run(mock)
     assert mock._failure is KEY_REFUSED
 
-    responses = MagicMock()
-    responses.__aiter__.side_effect = KEY_REFUSED
     with pytest.raises(errors.Refused):
-        asyncio.run(aio_view.View._run(mock, responses))
+        asyncio.run(aio_view.View._run(mock, Mock()))
