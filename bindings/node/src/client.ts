@@ -10,6 +10,7 @@ import { QUEUE_OPTIONS, QueueEntry, type QueueOptions, type QueueScope } from ".
 import { RangeStream } from "./range-stream";
 import * as requests from "./requests";
 import * as results from "./results";
+import { Service, type ServiceOptions } from "./service";
 import { parseAddress } from "./transport/addresses";
 import type { Caller } from "./transport/channel";
 import { type CurveOptions, loadCurveKeys } from "./transport/curve";
@@ -17,6 +18,7 @@ import { methods } from "./transport/methods";
 import { Transport } from "./transport/transport";
 import { Txn } from "./txn";
 import { Update } from "./update";
+import { View, type ViewOptions } from "./view";
 import { Watch, type WatchOptions } from "./watch";
 
 export interface ClientOptions {
@@ -59,7 +61,7 @@ const PUT_OPTIONS = [...requests.PUT_OPTIONS, ...CALL_OPTIONS];
 const DELETE_OPTIONS = [...requests.DELETE_OPTIONS, ...CALL_OPTIONS];
 
 /** What `namespace()` passes to the constructor in place of options. */
-class View {
+class Namespaced {
   constructor(
     readonly transport: Transport,
     readonly prefix: Buffer,
@@ -95,7 +97,7 @@ export class Client {
   readonly #scope: QueueScope;
 
   constructor(options: ClientOptions = {}) {
-    const view = options instanceof View ? options : undefined;
+    const view = options instanceof Namespaced ? options : undefined;
     this.#isView = view !== undefined;
     this.#transport = view?.transport ?? transportFor(options);
     const { calls, renewals } = this.#transport;
@@ -109,7 +111,7 @@ export class Client {
   /** A client in which all keys and names are under `prefix`. It shares this client's connections. */
   namespace(prefix: Bytes): Client {
     const whole = Buffer.concat([this.#scope.namespace, bytes("prefix", prefix)]);
-    return new Client(new View(this.#transport, whole) as ClientOptions);
+    return new Client(new Namespaced(this.#transport, whole) as ClientOptions);
   }
 
   /** Reads one key. Resolves with undefined if it does not exist. */
@@ -197,6 +199,16 @@ export class Client {
 
   election(name: Bytes): Election {
     return new Election(this.#scope, name);
+  }
+
+  /** Resolves with a copy of the keys under `prefix`, which a watch keeps up to date. */
+  view(prefix: Bytes, options: ViewOptions = {}): Promise<View> {
+    return View.create(this, this.#transport.calls.cluster.closed, prefix, options);
+  }
+
+  /** Registers and finds the instances of a service. */
+  service(name: Bytes, options: ServiceOptions = {}): Service {
+    return new Service(this, this.#transport.calls.cluster.closed, name, options);
   }
 
   async members(options: CallOptions = {}): Promise<Member[]> {

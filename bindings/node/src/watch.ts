@@ -43,6 +43,16 @@ export interface WatchEvent {
   prevKv: KeyValue | undefined;
 }
 
+/** @internal How far a watch has come. */
+export interface WatchPosition {
+  /** The ID of the stream on which a node has created the watch, while that stream lasts. */
+  stream: number | undefined;
+  /** The first revision that is neither delivered nor buffered. */
+  next: number;
+  /** The revision of the last event that is delivered or buffered, or 0. */
+  changed: number;
+}
+
 /** @internal */
 export type WatchConnections = Failover<WatchLink>;
 
@@ -69,6 +79,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
   #next: number;
   /** The highest revision that a member has reported to this watch. */
   #reached = 0;
+  #changed = 0;
+  #stream?: number;
   #buffer: Batch[] = [];
   #buffered = 0;
   #consumed = false;
@@ -137,6 +149,11 @@ export class Watch implements AsyncIterable<WatchEvent> {
     } finally {
       deadline?.clear();
     }
+  }
+
+  /** @internal */
+  get position(): WatchPosition {
+    return { stream: this.#stream, next: this.#next, changed: this.#changed };
   }
 
   /** Ends the watch. A loop over it ends without an error. */
@@ -245,6 +262,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
             }
             // Progress from before the creation is that of an empty stream, and would skip the history.
             created ||= response.created;
+            if (response.created && !response.canceled) this.#stream = exchange.id;
             if (response.created) progress.add(exchange, (empty) => this.#accept(empty, 0, fragments));
             if (response.canceled) reject(cancellation(response));
             else if (created) this.#accept(response, payload.length, fragments);
@@ -254,6 +272,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
           fail: reject,
         };
         close = () => {
+          this.#stream = undefined;
           progress.remove(exchange);
           connection.cancel(exchange);
         };
@@ -294,7 +313,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
     fragments.size += size + response.events.length * EVENT_BYTES;
     if (response.fragment) return;
     if (response.events.length) {
-      this.#next = fragments.events[fragments.events.length - 1].kv.modRevision + 1;
+      this.#changed = fragments.events[fragments.events.length - 1].kv.modRevision;
+      this.#next = this.#changed + 1;
       this.#buffer.push({ ...fragments });
       this.#buffered += fragments.size;
       Object.assign(fragments, { events: [], size: 0 });
