@@ -81,6 +81,11 @@ def leader_json(leader: Leader | None) -> Json:
     return {"leader": leader and {"key": leader.key.hex(), "value": leader.value.hex(), "token": str(leader.token)}}
 
 
+def entries_json(entries: Any) -> list[Json]:
+    """A deleted key has no value."""
+    return [{"key": key.hex()} | ({} if value is None else {"value": value.hex()}) for key, value in entries.items()]
+
+
 def result_json(response: Any) -> Json:
     if isinstance(response, pb.RangeResponse):
         return {"pairs": [pair_json(kv) for kv in response.kvs], "count": str(response.count), "more": response.more}
@@ -133,6 +138,7 @@ class Commands:
         self._handles: dict[str, str] = {}  # the client of each handle that has not ended
         self._leases: dict[str, Any] = {}
         self._holders: dict[str, Any] = {}
+        self._views: dict[str, Any] = {}
         self._enders: dict[str, Callable[[], Awaitable[object]]] = {}
         self._updates = Updates(emit)
 
@@ -155,7 +161,7 @@ class Commands:
             raise {"raise": RuntimeError, "fatal": Fatal}[listener]("the listener fails")
 
     async def run(self, command: Json) -> None:
-        if command["op"] in ("lease", "watch", "lock", "try_lock", "campaign", "observe"):
+        if command["op"] in ("lease", "watch", "lock", "try_lock", "campaign", "observe", "view"):
             self._handles[command["handle"]] = command["client"]
         try:
             result = await getattr(self, f"do_{command['op']}")(self.clients.get(command.get("client", "")), command)
@@ -334,6 +340,54 @@ class Commands:
     async def do_observe(self, client: Any, command: Json) -> None:
         leaders = self.recipes.Election(client, bytes.fromhex(command["name"])).observe()
         self._forward(command, (leader_json(leader) async for leader in leaders))
+
+    # ---- views and services
+
+    def _service(self, client: Any, command: Json) -> Any:
+        options = {"root": bytes.fromhex(command["root"])} if "root" in command else {}
+        return self.recipes.Service(client, bytes.fromhex(command["name"]), **options)
+
+    async def start_view(self, make: Callable[[], Any]) -> Any:
+        view = make()
+        await view.start()
+        return view
+
+    async def do_view(self, client: Any, command: Json) -> None:
+        if "name" in command:
+            view = await self.start_view(self._service(client, command).view)
+        else:
+            view = await self.start_view(lambda: self.recipes.View(client, bytes.fromhex(command["key"])))
+        view.on_change(lambda changed: self.notify(command, {"changes": entries_json(changed)}))
+        self._views[command["handle"]] = view
+        self._enders[command["handle"]] = lambda: self.call(view.close)
+
+    async def do_view_read(self, _: object, command: Json) -> Json:
+        view = self._views[command["handle"]]
+        return {"revision": str(view.revision), "entries": entries_json(view)}
+
+    async def do_view_get(self, _: object, command: Json) -> Json:
+        pair = self._views[command["handle"]].meta(bytes.fromhex(command["key"]))
+        return {"pair": pair and pair_json(pair)}
+
+    async def do_view_wait(self, _: object, command: Json) -> Json:
+        view = self._views[command["handle"]]
+        return {"reached": await self.call(view.wait, int(command["revision"]), timeout(command))}
+
+    async def do_view_current(self, _: object, command: Json) -> Json:
+        return {"current": self._views[command["handle"]].is_current}
+
+    async def do_register(self, client: Any, command: Json) -> Json:
+        options: Json = {"metadata": bytes.fromhex(command["value"])} if "value" in command else {}
+        if "ttl" in command:
+            options["ttl"] = int(command["ttl"])
+        instance = await self.call(self._service(client, command).register, bytes.fromhex(command["key"]), **options)
+        self._enders[command["handle"]] = lambda: self.call(instance.close)
+        return {"key": instance.key.hex()}
+
+    async def do_instances(self, client: Any, command: Json) -> Json:
+        return {"entries": entries_json(await self.call(self._service(client, command).instances))}
+
+    # ---- all handles
 
     async def do_end(self, _: object, command: Json) -> None:
         self._holders.pop(command["handle"], None)

@@ -92,6 +92,9 @@ class Commands(shared.Commands):
         while handle in self._handles:
             time.sleep(0.05)
 
+    async def start_view(self, make: Callable[[], Any]) -> Any:
+        return await self.call(make)
+
     async def do_stream(self, client: Any, command: Json) -> Json:
         request = txn.range_request(*shared.selection(command), **shared.range_options(command))
         parts = await self.call(list, client.stream(request, timeout=shared.timeout(command)))

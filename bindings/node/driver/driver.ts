@@ -26,6 +26,7 @@ import {
   rangeOptions,
   result,
 } from "./commands";
+import { executeViewOp, VIEW_OPS } from "./views";
 import { driven, inUpdate } from "./updates";
 
 const clients = new Map<string, Client>();
@@ -142,6 +143,13 @@ async function execute(command: Command, controller: AbortController): Promise<o
   const client = lookUp(views, command.client);
   const { handle, prev_kv: prevKv } = command;
   const { signal } = controller;
+  if (VIEW_OPS.includes(command.op)) {
+    const listen = (notice: object) => {
+      notify(handle, notice);
+      return misbehave(command, signal);
+    };
+    return executeViewOp(client, command, controller, { listen, onEnd: (end) => handles.set(handle, end) });
+  }
   const call = { signal, timeout: command.timeout_ms };
   const withRevision = (of: OpResult) => ({ revision: String(of.revision), ...result(of) });
   switch (command.op) {
