@@ -13,7 +13,7 @@ import java.util.concurrent.CompletableFuture;
  * <p>If about 8 MiB of events wait for the listener, the watch stops reading and later continues from the history.
  */
 public final class Watch implements AutoCloseable {
-    private static final long QUEUED_BYTES_MAX = 8 << 20;
+    static final long QUEUED_BYTES_MAX = 8 << 20;
     private static final int CALLS_PER_TASK = 64;
     private static final int EVENT_OVERHEAD_BYTES = 200;
 
@@ -34,8 +34,7 @@ public final class Watch implements AutoCloseable {
         watcher = new Watcher(request, new Watcher.Sink() {
             @Override
             public boolean deliver(List<Event> events, int bytes) {
-                return enqueue(() -> listener.onEvents(namespace.strip(events)),
-                        bytes + (long) EVENT_OVERHEAD_BYTES * events.size());
+                return enqueue(() -> listener.onEvents(namespace.strip(events)), weigh(events, bytes));
             }
 
             @Override
@@ -62,6 +61,11 @@ public final class Watch implements AutoCloseable {
         });
         core.watches.add(watch.watcher, timeoutNanos);
         return started;
+    }
+
+    /** The memory that events take, if their message has this size. */
+    static long weigh(List<Event> events, int bytes) {
+        return bytes + (long) EVENT_OVERHEAD_BYTES * events.size();
     }
 
     private void failed(KvorumException error) {

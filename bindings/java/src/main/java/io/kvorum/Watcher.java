@@ -17,6 +17,15 @@ final class Watcher {
         boolean deliver(List<Event> events, int bytes);
 
         void fail(KvorumException error);
+
+        /** A member has created the watch, for the first time or again. */
+        default void streamCreated() { }
+
+        /** Everything up to the revision has been delivered. */
+        default void progressed(long revision) { }
+
+        /** The watch has no stream for now. */
+        default void streamEnded() { }
     }
 
     final Sink sink;
@@ -53,6 +62,12 @@ final class Watcher {
                 request.toBuilder().setStartRevision(next).setFragment(true).clearWatchId().clearBroadcast()).build();
     }
 
+    /** Records that the watch's stream, if it had one, is closed or lost. */
+    void loseStream() {
+        stream = 0;
+        sink.streamEnded();
+    }
+
     boolean isCreatedOnStream() {
         return createdOnStream;
     }
@@ -70,6 +85,7 @@ final class Watcher {
             next = next == 0 ? response.getHeader().getRevision() + 1 : next;
             attempts = 0;
             createdOnStream = true;
+            sink.streamCreated();
             created.complete(null);
             return true;
         }
@@ -77,6 +93,7 @@ final class Watcher {
             // Progress from before the creation is that of an empty stream, and would skip the history.
             if (createdOnStream && fragments.isEmpty()) {
                 next = Math.max(next, response.getHeader().getRevision() + 1);
+                sink.progressed(next - 1);
             }
             return true;
         }
