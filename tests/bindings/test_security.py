@@ -16,8 +16,9 @@ import pytest
 
 import kvorum
 from kvorum import errors, txn
-from tests.bindings.driver import Client, Connect, Failed, Handle
+from tests.bindings.driver import Client, Connect, Failed, Handle, Pending
 from tests.bindings.routes import Route
+from tests.bindings.updates import Run, Update
 from tests.support.curve_cluster import CurveCluster
 from tests.support.rotating_cluster import Rotating
 from tests.system.harness.cluster import Cluster, eventually
@@ -61,6 +62,26 @@ def test_a_user_has_only_their_permissions(connect: Connect, guarded: Cluster, l
         failed = client.start(op, key=b"other", value=b"").failure()
         assert (failed.kind, failed.text) == ("refused", errors.PermissionDenied.text)
     assert Handle(client, "watch", key=b"other").created.failure().kind == "refused"
+
+
+def test_an_update_needs_only_the_permissions_for_its_keys(
+    connect: Connect, guarded: Cluster, language: str, prefix: bytes
+) -> None:
+    client, key = connect(language, guarded.endpoints, **ADA), b"ada/" + prefix
+
+    def update(read: bytes, written: bytes) -> Pending:
+        def copy(run: Run) -> None:
+            run("put", key=key, value=b"")
+            run("put", key=written, value=run.value(read) or b"")
+
+        return Update(client).play(copy)
+
+    for read, written in (b"other", key + b"to"), (key + b"from", b"other"):
+        failed = update(read, written).failure()
+        assert (failed.kind, failed.text) == ("refused", errors.PermissionDenied.text)
+    assert client("get", key=key, prefix=True)["count"] == 0
+    update(key + b"from", key + b"to").answer()
+    assert client("get", key=key, prefix=True)["count"] == 2
 
 
 def test_a_wrong_or_missing_password_is_refused(connect: Connect, guarded: Cluster, language: str) -> None:

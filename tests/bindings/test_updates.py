@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import threading
 from collections.abc import Iterator
@@ -12,7 +13,7 @@ import pytest
 from kvorum import errors
 from kvorum.errors import Code
 from tests.bindings.driver import Client, Connect, Handle
-from tests.bindings.locks import LosingRelay, await_queue
+from tests.bindings.locks import PUT, LosingRelay, await_queue
 from tests.bindings.routes import Route
 from tests.bindings.updates import Run, Update
 from tests.support.relay import Connection, Relay
@@ -195,14 +196,21 @@ def test_too_many_keys_are_refused_with_their_number(client: Client) -> None:
     Update(client).play(lambda run: write(run, OPS_MAX)).answer()
 
 
-def test_nothing_is_written_after_the_deadline(client: Client) -> None:
-    update = Update(client, timeout_ms=100)
+def read_until_the_deadline(run: Run) -> None:
+    for number in itertools.count():
+        run.value(b"%d" % number)
+
+
+def test_a_function_that_outlasts_the_deadline_is_not_committed(client: Client) -> None:
+    update = Update(client, timeout_ms=int(300 * slowness()))
     run = update.next_run()
-    keys = (b"%d" % number for number in range(1_000_000))
-    eventually(lambda: run.start("get", key=next(keys)).exception(), what="a read after the deadline")
+    run("put", key=b"late", value=b"")
+    later = Update(client, timeout_ms=int(300 * slowness()))
+    assert later.play(read_until_the_deadline).failure().kind == "unavailable"
     run("return")
-    assert update.outcome.failure().kind == "unavailable"
-    assert update.runs == 1
+    failed = update.outcome.failure()
+    assert (failed.kind, failed.code) == ("unavailable", Code.DEADLINE_EXCEEDED)
+    assert contents(client) == {}
 
 
 @pytest.mark.soak
@@ -211,7 +219,7 @@ def test_endless_conflicts_end_at_the_deadline(client: Client) -> None:
         increment(run)
         client("put", key=b"count", value=b"0")
 
-    update = Update(client, timeout_ms=int(2000 * slowness()))
+    update = Update(client, timeout_ms=int(1000 * slowness()))
     failed = update.play(conflict).failure()
     assert (failed.kind, failed.code) == ("unavailable", Code.DEADLINE_EXCEEDED)
     assert update.runs > 1
@@ -224,7 +232,7 @@ def test_a_read_without_a_response_is_not_ambiguous(
 ) -> None:
     client = connect(language, [relay.address], namespace=prefix, discover=False)
     client("get", key=b"connected")
-    relay.lose("response", re.escape(prefix))
+    relay.lose("response", re.escape(prefix) + b"count")
     assert Update(client, timeout_ms=300).play(increment).failure().kind == "unavailable"
 
 
@@ -233,15 +241,15 @@ def test_the_function_never_runs_again_after_a_commit_whose_response_is_lost(
     route: Route, connect: Connect, client: Client, language: str, commit: str, relay: LosingRelay, prefix: bytes
 ) -> None:
     options = {"namespace": prefix, "discover": False, "exactly_once": commit != "once"}
-    timeout_ms = int(1500 * slowness()) if commit == "late" else 60_000
+    timeout_ms = int(1300 * slowness()) if commit == "late" else 60_000
     update = Update(connect(language, [relay.address], **options), timeout_ms=timeout_ms)
     run = update.next_run()
     increment(run)
-    relay.lose("response", re.escape(prefix))
+    relay.lose("response", PUT + re.escape(prefix))
     run("return")
     eventually(lambda: contents(client), what="the commit")
     if commit == "late":
-        with relay.outage(silent=True):
+        with relay.outage():
             update.outcome.failure()
     relay.reset()
     if commit == "resent" and route.is_native:
@@ -262,6 +270,7 @@ def test_a_cancelled_function_writes_nothing(client: Client) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
 def test_a_cancellation_does_not_wait_for_the_commit(
     connect: Connect, language: str, relay: LosingRelay, prefix: bytes
 ) -> None:
@@ -269,8 +278,10 @@ def test_a_cancellation_does_not_wait_for_the_commit(
     update = Update(client)
     run = update.next_run()
     increment(run)
-    with relay.outage(silent=True):
-        run("return")
+    relay.lose("message", PUT + re.escape(prefix))
+    run("return")
+    eventually(relay.has_struck.is_set, what="the commit")
+    with relay.outage():
         client.cancel(update.outcome)
         assert update.outcome.failure().kind == "cancelled"
     assert update.runs == 1
