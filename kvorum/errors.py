@@ -697,7 +697,13 @@ def _table(base: type[KvorumError]) -> dict[tuple[int, str], type[KvorumError]]:
 READ_RETURNS_TOO_MUCH = "kvorum: a read-only transaction may return at most 256 MiB before its last range"
 """The text of ReturnsTooMuch for a read-only transaction, which has a limit of its own."""
 
-_BY_WIRE = _table(KvorumError) | {(ReturnsTooMuch.code, READ_RETURNS_TOO_MUCH): ReturnsTooMuch}
+NOT_ACCEPTED = "kvorum: the server or its proxy has not accepted the request"
+"""The text of an Unavailable for a request that no node has seen."""
+
+_BY_WIRE = _table(KvorumError) | {
+    (ReturnsTooMuch.code, READ_RETURNS_TOO_MUCH): ReturnsTooMuch,
+    (Unavailable.code, NOT_ACCEPTED): Unavailable,
+}
 _WITHOUT_OUR_METHODS = (Code.UNIMPLEMENTED, "unknown service kvorum.Node")
 _TOO_LARGE_FOR_GRPC = "grpc: received message larger than max"
 _NEEDS_KVORUM = "this call needs kvorum, but the server is etcd or a gRPC proxy"

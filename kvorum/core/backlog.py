@@ -11,15 +11,11 @@ from collections.abc import Callable
 from random import Random
 
 from kvorum import errors
+from kvorum.core import backoff
 from kvorum.core.call import Call
 from kvorum.core.login import NEVER
 from kvorum.core.session import ambiguous
 from kvorum.errors import KvorumError
-
-RETRY_MIN = 0.025
-"""Seconds before the first retry of a call that the node could not serve. The delay doubles each time, with jitter."""
-RETRY_MAX = 0.5
-"""The longest delay before a retry, in seconds."""
 
 
 class Backlog:
@@ -63,7 +59,7 @@ class Backlog:
 
         `needs` is how many seconds the new attempt is expected to take. A write in doubt is always scheduled.
         """
-        when = now + min(RETRY_MIN * 2**call.attempts, RETRY_MAX) * self._rng.uniform(0.5, 1.0)
+        when = now + backoff.RETRY.seconds(call.attempts + 1, self._rng)
         # A write in doubt gets no early error, which could only be Ambiguous. expire() ends it at its deadline.
         if when + needs >= call.deadline and not call.in_doubt:
             self.finish(call, error)

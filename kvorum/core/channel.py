@@ -8,7 +8,7 @@
 A *call* is in one place at a time: in the backlog (kvorum.core.backlog), in a connection's pending table (sent, no
 response yet), or finished. A call counts as sent when ZeroMQ accepts its batch (kvorum.core.sender): from then on the
 node may have received it. Reads, and writes in a session (kvorum.core.session), are retried until their deadline. Any
-other write is sent once. A call that was never sent ends at its deadline as Unavailable: it was not applied.
+other write is sent again only if it has had no effect. A call that was never sent ends at its deadline as Unavailable.
 
 A streamed range has a *stream* (kvorum.core.range_stream) and one call for each part. The first call
 opens the stream. Each call waits in the pending table under the stream's id. Parts that arrive while no call is waiting
@@ -61,7 +61,7 @@ from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
 from kvorum.core.recovery import INTERRUPTED, carry_over
 from kvorum.core.remainder import Remainder
-from kvorum.core.retry import RetryPolicy
+from kvorum.core.retry import RetryPolicy, fails_over
 from kvorum.core.sender import Sender
 from kvorum.core.session import SESSION_BYTES_MAX, Session
 from kvorum.core.stream_calls import StreamCalls, ended_early
@@ -723,7 +723,7 @@ class Channel:
         return True
 
     def _after_error(self, connection: Connection, error: KvorumError, now: float) -> None:
-        if error.code is Code.UNAVAILABLE:
+        if fails_over(error):
             self._suspect(connection, now, error)
         self._set_wake()
 

@@ -20,6 +20,7 @@ from random import Random
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core import backoff
 from kvorum.errors import KvorumError
 from kvorum.wire import Kind, Method, encode
 
@@ -30,12 +31,6 @@ LOGIN_SECONDS = 5.0
 because a node checks passwords sequentially, at about 0.1 s each."""
 LOGIN_SECONDS_MAX = 60.0
 """The longest login timeout. The timeout doubles until a login succeeds, because all nodes may be much slower."""
-RETRY_SECONDS = 0.25
-"""The delay before the next login attempt if the cluster was unavailable."""
-PAUSE_SECONDS = 1.0
-"""The first delay after a login was rate-limited. The delay doubles each time."""
-PAUSE_SECONDS_MAX = 60.0
-"""The longest delay after a login was rate-limited."""
 
 _SIMPLE_TOKEN = re.compile(rb"[A-Za-z]{16}\.\d+")
 
@@ -54,7 +49,18 @@ class Token(str):
 class Login:
     """The user of a client, and the state of its token."""
 
-    __slots__ = ("_pause", "_paused_until", "_request", "_timeout", "due_at", "id", "is_given", "state", "token")
+    __slots__ = (
+        "_outages",
+        "_paused_until",
+        "_rate_limits",
+        "_request",
+        "_timeout",
+        "due_at",
+        "id",
+        "is_given",
+        "state",
+        "token",
+    )
 
     def __init__(self, user: str, password: str) -> None:
         self._request = pb.AuthenticateRequest(name=user, password=password).SerializeToString()
@@ -62,8 +68,9 @@ class Login:
         self.token = b""
         """The auth token. It is empty as long as the cluster has no authentication."""
         self.id = 0  # the ID of the last login request
-        self._pause = 0.0  # rate-limit backoff, for all nodes
-        self._paused_until = 0.0
+        self._rate_limits = 0  # the attempts since the last success that were rate-limited
+        self._outages = 0  # those that a node could not serve
+        self._paused_until = 0.0  # the end of the backoff, for all nodes
         self._timeout = LOGIN_SECONDS
         self.due_at = 0.0  # idle: earliest next attempt; wanted, sent: the response's deadline; done: never
         self.is_given = isinstance(password, Token)
@@ -143,13 +150,15 @@ class Login:
         else:
             if error.code is errors.Code.UNIMPLEMENTED:
                 raise errors.Refused(f"kvorum: this node has no users ({error.text})", error.code)
-            if not isinstance(error, errors.Refused):
-                self.due_at = now + RETRY_SECONDS * rng.uniform(0.5, 1.0)
             if isinstance(error, errors.TooManyRequests):
-                self._pause = min(max(PAUSE_SECONDS, 2 * self._pause), PAUSE_SECONDS_MAX)
-                self._paused_until = self.due_at = now + self._pause * rng.uniform(0.5, 1.0)
+                self._rate_limits += 1
+                self._paused_until = self.due_at = now + backoff.LOGIN.seconds(self._rate_limits, rng)
+            elif not isinstance(error, errors.Refused):
+                self._outages += 1
+                self._paused_until = self.due_at = now + backoff.RETRY.seconds(self._outages, rng)
             raise error
-        self._pause = 0.0
+        self._rate_limits = 0
+        self._outages = 0
         self._paused_until = 0.0
         self._timeout = LOGIN_SECONDS
         self.state = State.DONE

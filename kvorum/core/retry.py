@@ -21,6 +21,16 @@ from kvorum.wire import Method
 _GRPC_LIMIT = re.compile(r"\(\d+ vs\. (\d{1,19})\)")
 
 
+def fails_over(error: KvorumError) -> bool:
+    """Whether the error shows that its node cannot serve. Unhealthy has the same code, but is about the cluster."""
+    return error.code is Code.UNAVAILABLE and not isinstance(error, errors.Unhealthy)
+
+
+def _is_transient(error: KvorumError) -> bool:
+    """Whether the error is about one member or a passing state, so that the client tries again by itself."""
+    return fails_over(error) or isinstance(error, errors.TooManyRequests)
+
+
 class RetryPolicy:
     """Decides what becomes of failed calls, and puts them back into the backlog, as waiting or as finished."""
 
@@ -44,23 +54,24 @@ class RetryPolicy:
             self._backlog.finish(call, error)
         elif call.session:
             self._write_failed(call, error, now)
-        elif call.idempotent and error.code is Code.UNAVAILABLE:
+        elif call.idempotent and _is_transient(error):
             self._backlog.retry(call, error, now)
         elif connection.may_be_etcd and _etcd_may_have_applied(call, error):
             self._backlog.finish(call, errors.also_ambiguous(type(error), error.text, error.code))
+        elif _is_transient(error) and isinstance(error, errors.Unavailable) and _may_start_again(connection, call):
+            self._retry_unapplied(call, error, now)
         else:
             self._backlog.finish(call, error)
 
     def open_failed(self, connection: Connection, error: KvorumError, now: float) -> None:
         """Handle a failed SessionOpen, for the writes that wait for it. None of them has been applied yet.
 
-        After a refused token or an outage they are retried, and after a rate limit they fail. After any other error
-        they are sent without a session.
+        After a refused token or a transient error they are retried. After any other they are sent without a session.
         """
         backlog = self._backlog
         token = connection.token or b""
         renew = self._may_renew(token, error)
-        if not (renew or error.code is Code.UNAVAILABLE or isinstance(error, errors.TooManyRequests)):
+        if not (renew or _is_transient(error)):
             self._session.refused(error, now)
             backlog.release_held()
             return
@@ -71,28 +82,22 @@ class RetryPolicy:
         for call in held:
             if renew:
                 self._send_with_new_token(token, call, error, now)
-            elif error.code is Code.UNAVAILABLE:
-                backlog.retry(call, error, now, now - connection.open_sent_at)
             else:
-                backlog.finish(call, error)
+                backlog.retry(call, error, now, now - connection.open_sent_at)
 
     def _write_failed(self, call: Call, error: KvorumError, now: float) -> None:
         """Retry or finish a write in a session, after an error that the session has not recorded as its result.
 
-        It is retried after an outage. After a rate limit, it is retried only if it is in doubt, to learn its result. If
-        its session has ended, it starts again in a new one, unless it is in doubt: it could then be applied twice.
+        It is retried after a transient error. If its session has ended, it starts again in a new one, unless it is in
+        doubt: it could then be applied twice.
         """
         backlog = self._backlog
         if isinstance(error, errors.Ambiguous) and error.code is Code.UNAVAILABLE:
             call.in_doubt = True
             call.renewed = False  # the next refused token counts as its first
             backlog.retry(call, error, now)
-        elif isinstance(error, errors.NoLeader):
-            # A definite error is better than an attempt that the deadline cuts short, which would be ambiguous.
-            # The next attempt is expected to take as long as the average one so far.
-            backlog.retry(call, error, now, (now - call.submitted_at) / (call.attempts + 1))
-        elif isinstance(error, errors.TooManyRequests) and call.in_doubt:
-            backlog.retry(call, error, now)
+        elif _is_transient(error):
+            self._retry_unapplied(call, error, now)
         elif isinstance(error, errors.SessionNotFound):
             self._session.ended(call.session)
             if call.in_doubt:
@@ -101,6 +106,14 @@ class RetryPolicy:
                 backlog.retry(call, errors.Unavailable(error.text), now)
         else:
             backlog.finish(call, error)
+
+    def _retry_unapplied(self, call: Call, error: KvorumError, now: float) -> None:
+        """Retry a write whose last attempt has had no effect, if the next attempt can end before the deadline.
+
+        A definite error is better than an attempt that the deadline cuts short, which would be ambiguous. The next
+        attempt is expected to take as long as the average one so far.
+        """
+        self._backlog.retry(call, error, now, (now - call.submitted_at) / (call.attempts + 1))
 
     def _may_renew(self, token: bytes, error: KvorumError) -> bool:
         """Whether a request that was refused with `error` may succeed after a new login."""
@@ -135,6 +148,14 @@ class RetryPolicy:
             call.renewed = True
             call.error = error
             self._backlog.outbox.append(call)
+
+
+def _may_start_again(connection: Connection, call: Call) -> bool:
+    """Whether a call that is neither idempotent nor in a session is sent again after an attempt without effect.
+
+    The next part of a stream or snapshot exists only at its node. etcd gets each write once, as from its own client.
+    """
+    return call.stream is None and call.method != Method.SNAPSHOT and not connection.may_be_etcd
 
 
 def _etcd_may_have_applied(call: Call, error: KvorumError) -> bool:

@@ -11,7 +11,6 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._connections import sockets
 from kvorum._connections.grpc import statuses
-from kvorum.core import backlog
 from kvorum.core.hello import KeyRefused
 from kvorum.errors import Code, KvorumError
 from kvorum.undo import UndoError
@@ -72,4 +71,3 @@ def test_the_numbers_are_those_of_the_code() -> None:
     assert f"({wire.BATCH_BYTES_MAX} bytes)" in PAGE
     beats = f"{sockets.HEARTBEAT_MS}, {sockets.HEARTBEAT_TIMEOUT_MS}, {sockets.HEARTBEAT_TTL_MS} ms"
     assert beats in PAGE
-    assert backlog.RETRY_MAX <= 1

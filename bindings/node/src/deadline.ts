@@ -74,10 +74,20 @@ export function abortable<T>(promise: Promise<T>, signal: AbortSignal): Promise<
   return new Promise((resolve, reject) => void promise.then(resolve, reject).finally(onAbort(signal, reject)));
 }
 
-/** Milliseconds to wait after so many failures in a row: exponential with jitter, up to a second. */
-export function backoff(failures: number): number {
-  return Math.min(1000, 10 * 2 ** failures) * (0.5 + Math.random() / 2);
+/**
+ * Returns a function that gives the milliseconds to wait after so many failures in a row, from 1. They double, and
+ * jitter shortens them by up to half. The delays are the same in every language: docs/internals/protocol.md.
+ */
+function doubling(first: number, longest: number): (failures: number) => number {
+  return (failures) => Math.min(longest, first * 2 ** (failures - 1)) * (0.5 + Math.random() / 2);
 }
+
+/** Before an endpoint is dialed again, and between the attempts of work in the background. */
+export const backoff = doubling(50, 1000);
+/** Before a request is sent again that a node could not serve. */
+export const retryBackoff = doubling(25, 500);
+/** Before the next login, at any member, after one was rate-limited. */
+export const loginBackoff = doubling(1000, 60_000);
 
 /** Whether an idempotent request can still succeed after this error. */
 export function isPassing(error: unknown): boolean {

@@ -74,6 +74,8 @@ export const Text = {
   noSession: "kvorum: session not found",
   noSessions: "kvorum: sessions need a newer release on every member",
   noSpace: "etcdserver: mvcc: database space exceeded",
+  notAccepted: "kvorum: the server or its proxy has not accepted the request",
+  notKept: "kvorum: the result of the write is no longer kept",
   noUser: "etcdserver: user name is empty",
   tooLarge: "etcdserver: request is too large",
   tooManyRequests: "etcdserver: too many requests",
@@ -87,14 +89,26 @@ const REFUSED_TEXTS = new Set([
   "etcdserver: re-configuration failed due to not enough started members",
   "grpc: error unmarshalling request",
 ]);
+const UNAVAILABLE_TEXTS = new Set<string>([Text.noLeader, Text.notAccepted, Text.unhealthy]);
+
+const sentByNodes = new WeakSet<KvorumError>();
 
 /** The error for a status and text that a node sent. */
 export function fromWire(code: Code, text: string): KvorumError {
+  const error = classify(code, text);
+  sentByNodes.add(error);
+  return error;
+}
+
+/** Whether a node has sent the error, as opposed to the client's own, such as for a lost connection. */
+export function isFromNode(error: KvorumError): boolean {
+  return sentByNodes.has(error);
+}
+
+function classify(code: Code, text: string): KvorumError {
   if (text === Text.compacted) return new CompactedError();
   if (REFUSED_CODES.has(code) || REFUSED_TEXTS.has(text)) return new RefusedError(code, text);
-  if (code === Code.ResourceExhausted || text === Text.noLeader || text === Text.unhealthy) {
-    return new UnavailableError(code, text);
-  }
+  if (code === Code.ResourceExhausted || UNAVAILABLE_TEXTS.has(text)) return new UnavailableError(code, text);
   return new AmbiguousError(code, text);
 }
 

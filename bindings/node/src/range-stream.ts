@@ -1,6 +1,6 @@
 /** Reads a range of any size in parts, at one revision. */
-import { backoff, type CallOptions } from "./deadline";
-import { AmbiguousError, isTransient, UnavailableError } from "./errors";
+import { type CallOptions, retryBackoff } from "./deadline";
+import { isTransient } from "./errors";
 import { dueTurn } from "./event-loop";
 import * as pb from "./generated/etcd";
 import type { Namespace } from "./namespace";
@@ -92,9 +92,9 @@ class PartReader {
         } else if (channel.login.rejected(error, stream.exchange.token) || isTransient(error)) {
           this.close();
           deadline.cause = error;
-          await deadline.sleep(backoff(failures++));
+          await deadline.sleep(retryBackoff(++failures));
         } else {
-          throw error instanceof AmbiguousError ? new UnavailableError(error.code, error.message) : error;
+          throw error;
         }
       }
     } finally {

@@ -70,7 +70,9 @@ for (const inDoubt of [false, true]) {
   test(`${state}: any other error is reported`, async (t) => {
     const { put, attempt } = await startPut(t, inDoubt);
     attempt.fail(7, DENIED);
-    await assert.rejects(put, { name: inDoubt ? "AmbiguousError" : "RefusedError", code: 7, message: DENIED });
+    const message = `kvorum: the write may have been applied, and its retry failed: ${DENIED}`;
+    const ambiguous = { name: "AmbiguousError", code: 14, message };
+    await assert.rejects(put, inDoubt ? ambiguous : { name: "RefusedError", code: 7, message: DENIED });
   });
 
   test(`${state}: closing the client makes a write in flight ambiguous`, async (t) => {

@@ -35,7 +35,7 @@ _DIGITS_MAX = 9
 class Unprocessed(errors.Unavailable):
     """The server has certainly not seen the request, so even a write may be sent again."""
 
-    text = "kvorum: the server or its proxy has not accepted the request"
+    text = errors.NOT_ACCEPTED
 
 
 class RefusedStream(errors.Ambiguous):

@@ -12,6 +12,7 @@ import pytest
 import kvorum
 from kvorum import aio, errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core import backoff
 from kvorum.core.call import Call
 from kvorum.core.login import LOGIN_SECONDS, LOGIN_SECONDS_MAX, TOKEN_SLOT, Login, Token
 from kvorum.wire import Kind, Method, Record
@@ -198,6 +199,7 @@ def test_a_login_that_the_cluster_cannot_answer_now_is_tried_again_elsewhere() -
     ada.answer(asked, errors.NoLeader())
     assert ada.core.current is None
     assert ada.connect().endpoint == B
+    ada.advance(backoff.RETRY.first)
     log_in(ada)
     assert ada.sent()[-1].method == Method.PUT
     assert not call.finished

@@ -1,10 +1,11 @@
 /** Makes calls, and decides after each failed attempt whether to resend: the table in docs/internals/protocol.md. */
-import { backoff, type CallOptions, Deadline, ignore, onAbort, shared } from "../deadline";
+import { type CallOptions, Deadline, ignore, onAbort, retryBackoff, shared } from "../deadline";
 import {
   AmbiguousError,
   type ClosedError,
   Code,
   hasText,
+  isFromNode,
   isOutage,
   isTransient,
   KvorumError,
@@ -48,6 +49,10 @@ interface Call {
   inDoubt: boolean;
   /** Whether the last error is the write's result. */
   recorded: boolean;
+  /** The error with which a node has responded to the last attempt. */
+  rejection?: KvorumError;
+  /** The attempts that a node has refused. The first is no result yet: it asks for a new token or session. */
+  refusals: number;
 }
 
 /** A channel, or a view of it under a namespace. */
@@ -55,6 +60,24 @@ export type Caller = Pick<Channel, "call">;
 
 const probeDelay = (timeout: number) => Math.min(timeout * PROBE_SHARE, 5000);
 const noResponse = () => new UnavailableError(Code.Unavailable, "the node does not respond");
+
+/** The node's error that a call reports if its deadline passes before the next attempt. */
+function lastRejection({ rejection, inDoubt, refusals }: Call): KvorumError | undefined {
+  if (inDoubt) return undefined;
+  if (!(rejection instanceof RefusedError)) return rejection;
+  if (refusals === 1) return undefined;
+  return hasText(rejection, Text.noSession) ? new UnavailableError(Code.Unavailable, Text.noSession) : rejection;
+}
+
+/** The error of a write in doubt whose last attempt has ended with `error`, which suggests that it was not applied. */
+function ambiguous(error: unknown): AmbiguousError {
+  const options = { cause: error };
+  if (!(error instanceof KvorumError)) return new AmbiguousError(Code.Cancelled, messageOf(error), options);
+  if (error.code === Code.DeadlineExceeded) return new AmbiguousError(error.code, error.message, options);
+  if (hasText(error, Text.noSession)) return new AmbiguousError(Code.Aborted, Text.notKept, options);
+  const text = `kvorum: the write may have been applied, and its retry failed: ${error.message}`;
+  return new AmbiguousError(Code.Unavailable, text, options);
+}
 
 export class Channel {
   readonly login: Login;
@@ -119,9 +142,9 @@ export class Channel {
   ): Promise<Response> {
     const payload = method.request.encode(request).finish();
     const deadline = this.deadline(options);
-    const call: Call = { id: 0, token: "", inDoubt: false, recorded: false };
+    const call: Call = { id: 0, token: "", inDoubt: false, recorded: false, refusals: 0 };
     try {
-      for (let failures = 0; ; failures++) {
+      for (let failures = 1; ; failures++) {
         try {
           const response = await this.#attempt(method, payload, call, deadline);
           if (!LOCAL_METHODS.includes(method.number)) this.#links.handshakeLimit.recovered();
@@ -130,14 +153,14 @@ export class Channel {
           deadline.check();
           if (!this.#prepareResend(method, call, error)) throw error;
           deadline.cause = error;
-          if (failures) await deadline.sleep(backoff(failures));
+          await deadline.sleep(retryBackoff(failures));
         }
       }
     } catch (error) {
       // A slow login would never end if each call that waits for it restarted it at another member.
       const awaitsLogin = this.login.token === undefined && method.number !== methods.authenticate.number;
       if (deadline.timedOut && !awaitsLogin) this.#leaveIfUseless();
-      throw this.#classify(call, error, options.signal);
+      throw this.#classify(call, (deadline.timedOut && lastRejection(call)) || error, options.signal);
     } finally {
       deadline.clear();
       call.session?.pending.delete(call.id);
@@ -191,6 +214,8 @@ export class Channel {
     const began = performance.now();
     let exchange: Exchange | undefined;
     let failure: KvorumError | undefined;
+    call.rejection = undefined;
+    call.recorded = false;
     try {
       return await deadline.promise<Response>((resolve, reject) => {
         exchange = {
@@ -209,6 +234,8 @@ export class Channel {
           },
           fail: (error, recorded) => {
             call.recorded = recorded;
+            if (isFromNode(error)) call.rejection = error;
+            if (error instanceof RefusedError) call.refusals++;
             reject((failure = error));
           },
         };
@@ -217,7 +244,8 @@ export class Channel {
     } catch (error) {
       if (exchange) connection.cancel(exchange);
       const unknown = failure ? failure instanceof AmbiguousError : exchange?.sent;
-      if (unknown && method.resend !== "always") call.inDoubt = true;
+      if (call.recorded) call.inDoubt = false;
+      else if (unknown && method.resend !== "always") call.inDoubt = true;
       throw error;
     }
   }
@@ -240,26 +268,24 @@ export class Channel {
 
   /** Whether to make another attempt. Drops the token or session that the error has rejected. */
   #prepareResend(method: Method<unknown, unknown>, call: Call, error: unknown): boolean {
-    if (call.recorded || (call.inDoubt && !call.session)) return false;
+    const isOwn = error === call.rejection; // as opposed to the error of a dial, a login or SessionOpen
+    if (isOwn && call.recorded) return this.login.rejected(error, call.token);
+    if (call.inDoubt && !call.session) return false;
     if (method.number === methods.authenticate.number)
       return isTransient(error) && !hasText(error, Text.tooManyRequests);
     if (call.session && hasText(error, Text.noSession)) {
       this.#sessions.expire(call.session);
       return !call.inDoubt;
     }
-    return this.login.rejected(error, call.token) || isOutage(error);
+    return this.login.rejected(error, call.token) || (isOwn ? isTransient(error) : isOutage(error));
   }
 
   /** The error that tells the caller what is known about the effect of the whole call. */
   #classify(call: Call, error: unknown, signal?: AbortSignal): unknown {
     if (signal?.aborted && error === signal.reason) return error;
-    if (error instanceof AmbiguousError) {
-      return call.inDoubt ? error : new UnavailableError(error.code, error.message);
-    }
-    if (!call.inDoubt || (call.recorded && error instanceof KvorumError)) return error;
-    return new AmbiguousError(error instanceof KvorumError ? error.code : Code.Cancelled, messageOf(error), {
-      cause: error,
-    });
+    if (call.inDoubt) return error instanceof AmbiguousError ? error : ambiguous(error);
+    const isOfOtherRequest = error instanceof AmbiguousError && error !== call.rejection;
+    return isOfOtherRequest ? new UnavailableError(error.code, error.message) : error;
   }
 
   /** The options of the calls that the channel makes itself. The client's timeout can be too short for the distance. */
@@ -286,7 +312,8 @@ export class Channel {
     const connection = this.#links.current?.connection;
     if (!connection) return;
     await this.call(LOGIN_PROBE, {}, this.#ownOptions(1 - PROBE_SHARE)).catch((error) => {
-      if (error instanceof UnavailableError && this.login.token === undefined) connection.abandon(error);
+      const isUnserved = error instanceof UnavailableError || isTransient(error);
+      if (isUnserved && this.login.token === undefined) connection.abandon(error);
     });
   });
 

@@ -1,8 +1,7 @@
 /** Obtains the auth token, and replaces it when a node rejects it. */
-import { type Deadline, shared } from "../deadline";
+import { type Deadline, loginBackoff, shared } from "../deadline";
 import { hasText, isOutage, Text } from "../errors";
 
-const MAX_DELAY_MILLISECONDS = 60_000;
 /** The first and the longest timeout of a login. It doubles until one succeeds, because all members may be slow. */
 const TIMEOUT_MILLISECONDS = 5000;
 const MAX_TIMEOUT_MILLISECONDS = 60_000;
@@ -10,7 +9,8 @@ const MAX_TIMEOUT_MILLISECONDS = 60_000;
 export class Login {
   /** "" if requests need no token, and undefined if the client has to log in. */
   token: string | undefined;
-  #delay = 0;
+  /** The attempts since the last success that were rate-limited. */
+  #rateLimits = 0;
   #retryAt = 0;
   #timeout = TIMEOUT_MILLISECONDS;
 
@@ -35,8 +35,8 @@ export class Login {
   /** Whether a request that carried `token` can succeed after this error. Drops the token if that is the cause. */
   rejected(error: unknown, token: string): boolean {
     const usersChanged = hasText(error, Text.authOldRevision);
-    const needsLogin = token ? usersChanged || hasText(error, Text.invalidToken) : hasText(error, Text.noUser);
-    // Without a token, the node identifies the user by the CURVE key, and does so again for the next attempt.
+    const needsLogin = usersChanged || hasText(error, Text.invalidToken) || (!token && hasText(error, Text.noUser));
+    // Without a password, the node identifies the user by the CURVE key, and does so again for the next attempt.
     if (!needsLogin || !this.authenticate) return usersChanged;
     if (this.token === token) this.token = undefined;
     return true;
@@ -45,14 +45,13 @@ export class Login {
   readonly #logIn = shared(async () => {
     try {
       this.token = await this.authenticate?.(this.#timeout);
-      this.#delay = 0;
+      this.#rateLimits = 0;
       this.#timeout = TIMEOUT_MILLISECONDS;
     } catch (error) {
       if (hasText(error, Text.authNotEnabled)) {
         this.token = "";
       } else if (hasText(error, Text.tooManyRequests)) {
-        this.#delay = Math.min(this.#delay * 2 || 1000, MAX_DELAY_MILLISECONDS);
-        this.#retryAt = performance.now() + this.#delay;
+        this.#retryAt = performance.now() + loginBackoff(++this.#rateLimits);
       } else {
         if (isOutage(error)) this.#timeout = Math.min(this.#timeout * 2, MAX_TIMEOUT_MILLISECONDS);
         throw error;

@@ -1,8 +1,11 @@
 /** Sessions, in which the cluster applies a resent write only once. */
 import { type Deadline, shared } from "../deadline";
-import { Code, hasText, RefusedError, Text } from "../errors";
+import { Code, hasText, isFromNode, isTransient, KvorumError, Text } from "../errors";
 
-const RETRY_MILLISECONDS = 10_000;
+/** How long writes go without a session after a cluster with older members has refused one. */
+const UNSUPPORTED_MILLISECONDS = 10_000;
+/** The same after any other lasting error. If its cause affects the writes too, they report it themselves. */
+const REFUSED_MILLISECONDS = 1000;
 
 export class Session {
   /** The IDs of the writes that are not finished, in ascending order. */
@@ -40,10 +43,10 @@ export class Sessions {
     try {
       this.current = new Session(await this.request());
     } catch (error) {
-      const unknownMethod = error instanceof RefusedError && error.code === Code.Unimplemented;
-      // A full store must still accept the deletions that free it.
-      if (!unknownMethod && !hasText(error, Text.noSessions) && !hasText(error, Text.noSpace)) throw error;
-      this.#retryAt = performance.now() + RETRY_MILLISECONDS;
+      if (!(error instanceof KvorumError) || !isFromNode(error)) throw error;
+      const isUnsupported = error.code === Code.Unimplemented || hasText(error, Text.noSessions);
+      if (isTransient(error)) throw error;
+      this.#retryAt = performance.now() + (isUnsupported ? UNSUPPORTED_MILLISECONDS : REFUSED_MILLISECONDS);
     }
   });
 }

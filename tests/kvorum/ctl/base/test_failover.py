@@ -56,7 +56,8 @@ def endpoint(request: pytest.FixtureRequest, start: Start, node: FakeNode) -> It
         status = pb.StatusResponse(leader=int(kind == "learner"), isLearner=kind == "learner").SerializeToString()
         made = node
         if kind != "working":
-            made = start(lambda call: status if call.method == Method.STATUS else errors.NoLeader())
+            answers = {Method.STATUS: status, Method.RANGE: b""}
+            made = start(lambda call: answers.get(call.method, errors.NoLeader()))
         return made.address if request.param == "tcp" else http_port(stack, made)
 
     with ExitStack() as stack:
@@ -71,8 +72,7 @@ def test_a_write_goes_to_the_working_endpoint_without_waiting_for_the_other(endp
 
 def test_without_a_leader_the_command_is_still_sent(endpoint: Make) -> None:
     endpoints = f"--endpoints={endpoint('leaderless')},{endpoint('leaderless')}"
-    code, _, err = ctl(endpoints, "--dial-timeout=1m", "put", "k", "v")
-    assert (code, errors.NoLeader.text in err.decode()) == (1, True)
+    assert ctl(endpoints, "--dial-timeout=1m", "get", "--consistency=s", "k") == (0, b"", b"")
 
 
 def test_all_endpoints_down_is_a_bad_connection(endpoint: Make) -> None:

@@ -20,6 +20,10 @@ class Call<T> extends CompletableFuture<T> {
     /** Whether an earlier attempt may have been applied. */
     boolean inDoubt;
     KvorumException lastError;
+    /** The error with which a node has responded to the last attempt, or null. */
+    KvorumException rejection;
+    /** The attempts that a node has refused. The first is no result yet: it asks for a new token or session. */
+    int refusals;
 
     Call(Method method, MessageLite request, Parser<T> parser) {
         this.method = method;
@@ -67,8 +71,15 @@ class Call<T> extends CompletableFuture<T> {
     /** Fails with the error, or as ambiguous if an attempt may have been applied. */
     void giveUp(KvorumException error) {
         boolean uncertain = isWrite() && (inDoubt || link != null);
-        completeExceptionally(uncertain && !(error instanceof AmbiguousException)
-                ? new AmbiguousException(error.code(), "the write may have been applied: " + error.getMessage(), error)
-                : error);
+        completeExceptionally(uncertain && !(error instanceof AmbiguousException) ? Errors.ambiguous(error) : error);
+    }
+
+    /** The node's error that the call reports if its deadline passes before the next attempt, or null. */
+    KvorumException lastRejection() {
+        if (inDoubt || rejection instanceof RefusedException && refusals == 1) {
+            return null;
+        }
+        return Errors.is(rejection, Errors.SESSION_NOT_FOUND)
+                ? new UnavailableException(Errors.UNAVAILABLE, Errors.SESSION_NOT_FOUND) : rejection;
     }
 }

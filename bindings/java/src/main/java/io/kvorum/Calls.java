@@ -235,6 +235,7 @@ final class Calls implements Connection.Handler {
             }
         }
         call.link = link;
+        call.rejection = null;
         call.token = token;
         call.sentAt = loop.now();
         link.inFlight.put(call.id, call);
@@ -263,10 +264,8 @@ final class Calls implements Connection.Handler {
                 members.recovered();
             }
             call.receive(record);
-        } else if (record.kind() == WireRecord.RECORDED_ERROR) {
-            call.completeExceptionally(record.error());
         } else {
-            failed(call, record.error());
+            failed(call, record.error(), record.kind() == WireRecord.RECORDED_ERROR);
         }
     }
 
@@ -290,17 +289,28 @@ final class Calls implements Connection.Handler {
         }
     }
 
-    /** Handles an attempt that ended with an error which no session has recorded. */
-    private void failed(Call<?> call, KvorumException error) {
+    /** Handles a node's error. If the session has {@code recorded} it, it is the outcome of all attempts so far. */
+    private void failed(Call<?> call, KvorumException error, boolean recorded) {
         Link link = call.link;
         detach(call);
         call.lastError = error;
-        boolean uncertain = error instanceof AmbiguousException && error.code() == Errors.UNAVAILABLE;
-        if (uncertain || Errors.is(error, Errors.NO_LEADER)) {
+        call.rejection = error;
+        if (error instanceof RefusedException) {
+            call.refusals++;
+        }
+        if (recorded) {
+            call.inDoubt = false;
+        }
+        boolean failsOver = Errors.failsOver(error);
+        if (failsOver) {
             obstacle = error;
             leave(link.member);
         }
-        if (uncertain) {
+        if (login.renews(error, call.token)) {
+            retry(call);
+        } else if (recorded) {
+            call.giveUp(error);
+        } else if (failsOver && error instanceof AmbiguousException) {
             interrupted(call, error);
         } else if (Errors.is(error, Errors.SESSION_NOT_FOUND) && call.session != null) {
             sessions.expired(call.session);
@@ -309,8 +319,7 @@ final class Calls implements Connection.Handler {
             } else {
                 retry(call);
             }
-        } else if (Errors.is(error, Errors.NO_LEADER) || login.renews(error, call.token)
-                || Errors.is(error, Errors.TOO_MANY_REQUESTS) && call.method != Method.AUTHENTICATE) {
+        } else if (failsOver || Errors.is(error, Errors.TOO_MANY_REQUESTS) && call.method != Method.AUTHENTICATE) {
             retry(call);
         } else {
             call.giveUp(error);
@@ -333,7 +342,7 @@ final class Calls implements Connection.Handler {
         if (!call.inDoubt) {
             leaveSession(call);
         }
-        loop.after(Members.backoff(call.attempts++) / 4, () -> {
+        loop.after(Backoff.RETRY.nanos(++call.attempts), () -> {
             if (!call.isDone()) {
                 queueOf(call).add(call);
             }
@@ -343,7 +352,8 @@ final class Calls implements Connection.Handler {
     private void expire(Call<?> call) {
         Link link = call.link;
         KvorumException cause = call.lastError != null ? call.lastError : link == null ? obstacle : null;
-        call.giveUp(deadlineExceeded(cause));
+        KvorumException rejection = call.lastRejection();
+        call.giveUp(rejection != null ? rejection : deadlineExceeded(cause));
         if (link != null && loop.now() - call.sentAt >= SUSPICIOUS_NANOS) {
             suspect(link, call.sentAt);
         }

@@ -16,6 +16,7 @@ final class Errors {
     static final int PERMISSION_DENIED = 7;
     static final int RESOURCE_EXHAUSTED = 8;
     static final int FAILED_PRECONDITION = 9;
+    static final int ABORTED = 10;
     static final int OUT_OF_RANGE = 11;
     static final int UNIMPLEMENTED = 12;
     static final int UNAVAILABLE = 14;
@@ -24,6 +25,9 @@ final class Errors {
     static final String COMPACTED = "etcdserver: mvcc: required revision has been compacted";
     static final String TOO_LARGE = "etcdserver: request is too large";
     static final String NO_LEADER = "etcdserver: no leader";
+    static final String UNHEALTHY = "etcdserver: unhealthy cluster";
+    static final String NOT_KEPT = "kvorum: the result of the write is no longer kept";
+    static final String NO_SESSIONS = "kvorum: sessions need a newer release on every member";
     static final String TOO_MANY_REQUESTS = "etcdserver: too many requests";
     static final String LEASE_NOT_FOUND = "etcdserver: requested lease not found";
     static final String OTHER_CLUSTER = "the node belongs to another cluster";
@@ -40,7 +44,8 @@ final class Errors {
             "etcdserver: re-configuration failed due to not enough started members",
             "grpc: error unmarshalling request",
             "etcdserver: corrupt cluster");
-    private static final Set<String> UNAVAILABLE_TEXTS = Set.of(NO_LEADER, "etcdserver: unhealthy cluster");
+    private static final Set<String> UNAVAILABLE_TEXTS =
+            Set.of(NO_LEADER, UNHEALTHY, "kvorum: the server or its proxy has not accepted the request");
     private static final Pattern RPC_ERROR = Pattern.compile("rpc error: code = (\\w+) desc = (.*)", Pattern.DOTALL);
     private static final Map<String, Integer> RPC_CODES = Map.of("InvalidArgument", INVALID_ARGUMENT,
             "PermissionDenied", PERMISSION_DENIED, "Unauthenticated", UNAUTHENTICATED, "OutOfRange", OUT_OF_RANGE);
@@ -58,6 +63,29 @@ final class Errors {
             return new UnavailableException(code, text);
         }
         return new AmbiguousException(code, text, null);
+    }
+
+    /** Whether the error shows that its node cannot serve. UNHEALTHY has the same code, but is about the cluster. */
+    static boolean failsOver(KvorumException error) {
+        return error.code() == UNAVAILABLE && !is(error, UNHEALTHY);
+    }
+
+    /** Whether a call has ended because no member has served it in time, so that another call can succeed. */
+    static boolean isOutage(KvorumException error) {
+        return failsOver(error) || error instanceof UnavailableException && error.code() == DEADLINE_EXCEEDED;
+    }
+
+    /** The error of a write in doubt that has ended with {@code error}, which suggests that it was not applied. */
+    static AmbiguousException ambiguous(KvorumException error) {
+        if (error.code() == DEADLINE_EXCEEDED || error.code() == CANCELLED) {
+            String text = "the write may have been applied: " + error.getMessage();
+            return new AmbiguousException(error.code(), text, error);
+        }
+        if (is(error, SESSION_NOT_FOUND)) {
+            return new AmbiguousException(ABORTED, NOT_KEPT, error);
+        }
+        String text = "kvorum: the write may have been applied, and its retry failed: " + error.getMessage();
+        return new AmbiguousException(UNAVAILABLE, text, error);
     }
 
     /** The error for the {@code cancel_reason} of a watch. */

@@ -6,7 +6,6 @@ import java.util.function.Consumer;
 
 /** The user's token. One login at a time serves all calls and watches. */
 final class Login {
-    private static final long DELAY_NANOS_MAX = 32 * Loop.SECOND;
     private static final long TIMEOUT_NANOS_MAX = 60 * Loop.SECOND;
 
     private final Loop loop;
@@ -14,7 +13,8 @@ final class Login {
     private final Consumer<KvorumException> refused;
     private String token;
     private boolean pending;
-    private long delay = Loop.SECOND;
+    /** The attempts since the last success that were rate-limited. */
+    private int rateLimits;
     /** The timeout of the next login. It doubles until one succeeds, because all members may be slow. */
     private long timeoutNanos = Calls.INTERNAL_TIMEOUT_NANOS;
 
@@ -53,16 +53,15 @@ final class Login {
         pending = false;
         if (error == null || Errors.is(error, Errors.AUTH_NOT_ENABLED)) {
             token = error == null ? response.getToken() : "";
-            delay = Loop.SECOND;
+            rateLimits = 0;
             timeoutNanos = Calls.INTERNAL_TIMEOUT_NANOS;
             calls.discover();
         } else if (error instanceof RefusedException refusal) {
             refused.accept(refusal);
-        } else if (error instanceof KvorumException failure && failure.code() != Errors.DEADLINE_EXCEEDED) {
+        } else if (error instanceof KvorumException failure && !Errors.isOutage(failure)) {
             calls.obstacle = failure;
             pending = true;
-            loop.after(delay, () -> pending = false);
-            delay = Math.min(2 * delay, DELAY_NANOS_MAX);
+            loop.after(Backoff.LOGIN.nanos(++rateLimits), () -> pending = false);
         } else {
             timeoutNanos = Math.min(2 * timeoutNanos, TIMEOUT_NANOS_MAX);
         }

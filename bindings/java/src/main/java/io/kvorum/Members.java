@@ -74,12 +74,6 @@ final class Members {
         return spread ? new Member(address, random.nextInt(1 << 20), random.nextDouble()) : new Member(address, 0, 0);
     }
 
-    /** A delay with jitter that doubles from about 20 ms up to a second. */
-    static long backoff(int failures) {
-        long limit = Math.min(Loop.SECOND, 10 * Loop.MILLISECOND << Math.min(failures, 10));
-        return ThreadLocalRandom.current().nextLong(limit / 2, limit);
-    }
-
     Collection<Member> all() {
         return known.values();
     }
@@ -133,7 +127,7 @@ final class Members {
             return;
         }
         failed.turn++;
-        failed.notBefore = now + backoff(++failed.failures);
+        failed.notBefore = now + Backoff.RECONNECT.nanos(++failed.failures);
         for (Member member : known.values()) {
             if (member != failed && member.id != 0 && member.id == failed.id) {
                 // The endpoint that has just worked is tried again before the same member's others.

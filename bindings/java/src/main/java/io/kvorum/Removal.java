@@ -29,7 +29,7 @@ final class Removal {
             latest = send.get();
             latest.whenComplete((response, error) -> {
                 if (error != null && !core.calls.isClosed() && repeats.test(Errors.unwrap(error))) {
-                    retry = core.loop.after(Members.backoff(++failures), this::attempt);
+                    retry = core.loop.after(Backoff.RECONNECT.nanos(++failures), this::attempt);
                 }
             });
         }

@@ -35,10 +35,11 @@ final class Sessions {
         opening = false;
         if (error == null) {
             current = new Session(response.getSession().toByteArray());
-        } else if (error instanceof KvorumException failure && failure.code() != Errors.DEADLINE_EXCEEDED) {
+        } else if (error instanceof KvorumException failure && !Errors.isOutage(failure)
+                && !Errors.is(failure, Errors.TOO_MANY_REQUESTS)) {
             // Meanwhile writes are sent once. If the cause affects them too, they report it themselves.
-            boolean oldCluster = failure.code() == Errors.FAILED_PRECONDITION || failure.code() == Errors.UNIMPLEMENTED;
-            notBefore = loop.now() + (oldCluster ? 10 * Loop.SECOND : 100 * Loop.MILLISECOND);
+            boolean oldCluster = Errors.is(failure, Errors.NO_SESSIONS) || failure.code() == Errors.UNIMPLEMENTED;
+            notBefore = loop.now() + (oldCluster ? 10 * Loop.SECOND : Loop.SECOND);
         }
     }
 

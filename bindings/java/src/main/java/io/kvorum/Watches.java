@@ -282,7 +282,7 @@ final class Watches implements Connection.Handler {
 
     private void retry(Watcher watcher) {
         closeStream(watcher);
-        loop.after(Members.backoff(watcher.attempts++), () -> resume(watcher));
+        loop.after(Backoff.RETRY.nanos(++watcher.attempts), () -> resume(watcher));
     }
 
     @Override
