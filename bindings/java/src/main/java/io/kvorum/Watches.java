@@ -290,7 +290,7 @@ final class Watches implements Connection.Handler {
         connection = null;
         progressStream = 0;
         calls.obstacle = reason;
-        streams.values().forEach(watcher -> watcher.stream = 0);
+        streams.values().forEach(Watcher::loseStream);
         waiting.addAll(streams.values());
         streams.clear();
         if (route == Route.WATCH_PORT && !established) {
@@ -311,7 +311,7 @@ final class Watches implements Connection.Handler {
         if (streams.remove(watcher.stream) != null) {
             connection.sendOnStream(METHOD, WireRecord.STREAM_CLOSE, watcher.stream, new byte[0]);
         }
-        watcher.stream = 0;
+        watcher.loseStream();
     }
 
     private void fail(Watcher watcher, KvorumException error) {
