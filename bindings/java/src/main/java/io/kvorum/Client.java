@@ -282,6 +282,44 @@ public final class Client implements AutoCloseable {
         return election(Arguments.utf8("name", name));
     }
 
+    /** Reads the keys under a prefix, and completes with a view that follows them. An empty prefix is all keys. */
+    public CompletableFuture<View> view(ByteString prefix) {
+        return new ViewFollower(this, prefix).start();
+    }
+
+    public CompletableFuture<View> view(String prefix) {
+        return view(Arguments.utf8("prefix", prefix));
+    }
+
+    /** A view with a listener, which gets every change after the first read. */
+    public CompletableFuture<View> view(ByteString prefix, ViewListener listener) {
+        ViewFollower follower = new ViewFollower(this, prefix);
+        follower.view.onChange(listener);
+        return follower.start();
+    }
+
+    public CompletableFuture<View> view(String prefix, ViewListener listener) {
+        return view(Arguments.utf8("prefix", prefix), listener);
+    }
+
+    /** The service whose instances are the keys under {@code root}, {@code name} and a slash. */
+    public Service service(ByteString name, ByteString root) {
+        return new Service(this, name, root);
+    }
+
+    public Service service(String name, String root) {
+        return service(Arguments.utf8("name", name), Arguments.utf8("root", root));
+    }
+
+    /** The service whose instances are the keys under {@code services/NAME/}. */
+    public Service service(ByteString name) {
+        return service(name, Service.ROOT);
+    }
+
+    public Service service(String name) {
+        return service(Arguments.utf8("name", name));
+    }
+
     /** Manages users and roles. */
     public Auth auth() {
         return new Auth(this);

@@ -23,6 +23,7 @@ final class Core {
     final Map<ByteString, QueueEntry> entries = new HashMap<>();
     final Waits waits = new Waits();
     final Set<Lease> leases = new LinkedHashSet<>();
+    final Set<ViewFollower> views = new LinkedHashSet<>();
     private boolean closing;
 
     Core(Options options) {
@@ -70,6 +71,7 @@ final class Core {
         watches.abort();
         List.copyOf(leases).forEach(Lease::lose);
         waits.abort();
+        List.copyOf(views).forEach(ViewFollower::abort);
     }
 
     /** Gives unfinished writes a second, frees the session, and waits for the I/O thread. */

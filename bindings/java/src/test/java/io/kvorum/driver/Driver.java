@@ -6,10 +6,13 @@ import com.google.gson.JsonParser;
 import io.kvorum.Client;
 import io.kvorum.ClientBuilder;
 import io.kvorum.Election;
+import io.kvorum.Instance;
 import io.kvorum.KvorumException;
 import io.kvorum.Leadership;
 import io.kvorum.Lease;
 import io.kvorum.Lock;
+import io.kvorum.View;
+import io.kvorum.ViewListener;
 import io.kvorum.Watch;
 import io.kvorum.WatchListener;
 import io.kvorum.proto.Event;
@@ -163,6 +166,18 @@ public final class Driver {
                     leader -> Results.object("leader", leader.map(Results::leader).orElse(null)));
             case "observe" -> watching(handle, client.election(command.bytes("name")).observe(
                     leader -> notice(handle, "leader", Results.leader(leader)), listener(command)::onError));
+            case "view" -> of(Recipes.view(command, client, viewListener(command)), view -> {
+                handles.put(handle, view);
+                return Results.object();
+            });
+            case "view_read", "view_get", "view_wait", "view_current" -> of(CompletableFuture.supplyAsync(
+                    () -> Recipes.ask((View) handles.get(handle), command), threads), result -> result);
+            case "register" -> of(Recipes.register(command, client), instance -> {
+                handles.put(handle, instance);
+                return Results.object("key", instance.key());
+            });
+            case "instances" -> of(Recipes.service(command, client).instances(),
+                    found -> Results.object("entries", Recipes.entries(found)));
             case "end" -> empty(end(handle));
             default -> throw command.unknown("op");
         };
@@ -226,6 +241,13 @@ public final class Driver {
         };
     }
 
+    private ViewListener viewListener(Fields command) {
+        return changes -> {
+            notice(command.text("handle"), "changes", Recipes.changes(changes));
+            misbehave(command);
+        };
+    }
+
     private Started watching(String handle, CompletableFuture<Watch> future) {
         return of(future, watch -> {
             handles.put(handle, watch);
@@ -250,6 +272,13 @@ public final class Driver {
         if (open instanceof Watch watch) {
             watch.close();
             return CompletableFuture.completedFuture(null);
+        }
+        if (open instanceof View view) {
+            view.close();
+            return CompletableFuture.completedFuture(null);
+        }
+        if (open instanceof Instance instance) {
+            return CompletableFuture.runAsync(instance::close, threads);
         }
         return open instanceof Lock lock ? lock.release() : ((Lease) open).revoke();
     }
