@@ -86,6 +86,7 @@ def test_instances_with_one_address_share_the_key(clients):
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
 def test_an_instance_returns_after_an_outage_unless_it_was_closed_meanwhile(route, connect, cluster, prefix):
     witness = connect("python", cluster.endpoints)
     fields = {"root": prefix, "name": b"s", "ttl": 3}

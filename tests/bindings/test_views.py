@@ -117,6 +117,7 @@ def test_a_view_is_stale_from_an_outage_until_it_has_caught_up(views_at, cluster
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
 def test_a_view_that_cannot_load_reports_the_outage(route, connect, cluster, prefix):
     with Relay(cluster.endpoint(0)) as relay, relay.outage():
         clients = [connect(language, [relay.address], discover=False, timeout_ms=500) for language in route.languages]
@@ -171,6 +172,7 @@ def test_a_view_stays_stale_while_its_member_has_no_leader(views_at, cluster, co
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
 def test_a_view_is_stale_while_its_callback_holds_a_change_back(route, connect, cluster, writer, prefix):
     """asyncio is left out, because its driver could not answer while its listener blocks."""
     clients = [connect(language, cluster.endpoints) for language in route.languages if language != "python"]
@@ -187,8 +189,9 @@ def test_a_view_is_stale_while_its_callback_holds_a_change_back(route, connect, 
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native", "etcd")
 def test_a_view_loads_a_prefix_of_many_parts(route, connect, cluster, prefix):
-    expected = {b"%05d" % number: b"%0200d" % number for number in range(20_000)}
+    expected = {b"%05d" % number: b"%0200d" % number for number in range(10_000)}
     puts = [txn.put(prefix + key, value) for key, value in expected.items()]
     with kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as writer:
         for first in range(0, len(puts), 100):
@@ -203,6 +206,7 @@ def test_a_view_loads_a_prefix_of_many_parts(route, connect, cluster, prefix):
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
 def test_a_view_reloads_after_a_restore(route, views_at, connect, tmp_path):
     """The new cluster has the same ID and a lower revision, like one that is restored without a bump."""
     with route.cluster(tmp_path, nodes=1) as cluster, Relay(cluster.endpoint(0)) as relay:

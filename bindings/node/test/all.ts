@@ -10,4 +10,5 @@ import "./namespace.test";
 import "./protocol.test";
 import "./resend.test";
 import "./runtime.test";
+import "./view.test";
 import "./watch.test";
