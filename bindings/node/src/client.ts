@@ -103,7 +103,12 @@ export class Client {
     const { calls, renewals } = this.#transport;
     this.#namespace = view?.prefix.length ? new Namespace(calls, view.prefix) : undefined;
     this.#channel = this.#namespace ?? calls;
-    this.#scope = { client: this, namespace: view?.prefix ?? EMPTY, timeout: calls.options.timeout };
+    this.#scope = {
+      client: this,
+      namespace: view?.prefix ?? EMPTY,
+      timeout: calls.options.timeout,
+      obstacle: () => calls.obstacle,
+    };
     this.auth = new Auth(calls);
     this.leases = new Leases(this.#channel, renewals);
   }

@@ -68,8 +68,10 @@ export class Election {
   async *observe(options: { signal?: AbortSignal } = {}): AsyncGenerator<Leader, void, undefined> {
     checkOptions(options, ["signal"]);
     const signal = options.signal ?? new AbortController().signal;
-    for (let seen = 0; ;) {
-      const { kvs, revision } = await persist(signal, () => this.#first({ signal }));
+    const read = () => this.#first({ signal });
+    // Only an observer that has begun waits through an outage.
+    for (let seen = 0, found = await read(); ; found = await persist(signal, read)) {
+      const { kvs, revision } = found;
       const first = kvs.at(0);
       const keys = first ? Buffer.from(first.key) : this.#keys;
       if (first && first.modRevision !== seen) {

@@ -1,6 +1,7 @@
 /**
  * The wait queue behind locks and elections, with etcd's layout: each contender creates the key `NAME/LEASE`, and the
  * key with the lowest create revision is first. A contender watches only its own key and the one before it.
+ * Further contenders of this process with the same lease add a random suffix to the key.
  *
  * Another process may write the same key with the application's lease. So after a lost response, the key counts as the
  * entry's only if it has the join's value. A lock has none of its own, so on such a lease it gets a random tag.
@@ -26,6 +27,7 @@ import {
   hasText,
   isOutage,
   LostError,
+  messageOf,
   Text,
   UnavailableError,
 } from "./errors";
@@ -51,6 +53,8 @@ export interface QueueScope {
   namespace: Buffer;
   /** The client's timeout for a call. */
   timeout: number;
+  /** Why the client has no connection, or undefined. */
+  obstacle(): unknown;
 }
 
 export interface QueueOptions {
@@ -76,7 +80,7 @@ const entriesOf = new WeakMap<Lease, Map<string, QueueEntry>>();
 
 class SharedLeaseError extends TypeError {
   constructor() {
-    super("this lease already holds or awaits this name");
+    super("another process already holds or awaits this name with this lease");
   }
 }
 
@@ -86,12 +90,31 @@ export function queuePrefix(name: Bytes): Buffer {
   return Buffer.concat([start, Buffer.from("/")]);
 }
 
+function noAnswer(cause: unknown): UnavailableError {
+  const message = `the cluster did not answer in time${cause ? `: ${messageOf(cause)}` : ""}`;
+  return new UnavailableError(Code.DeadlineExceeded, message, cause ? { cause } : undefined);
+}
+
+/** Grants an entry's own lease. A lease that may have been granted has no key, so a failure has had no effect. */
+async function grantLease({ client, timeout }: QueueScope, ttl: number, signal: AbortSignal): Promise<Lease> {
+  const until = performance.now() + timeout;
+  const wasCutShort = (error: unknown) =>
+    error instanceof AmbiguousError && error.code !== Code.DeadlineExceeded && performance.now() < until;
+  try {
+    return await persist(signal, () => client.lease(ttl, { signal }), wasCutShort);
+  } catch (error) {
+    if (!(error instanceof AmbiguousError)) throw error;
+    throw new UnavailableError(error.code, `cannot grant a lease: ${error.message}`, { cause: error });
+  }
+}
+
 export class QueueEntry {
   readonly client: QueueClient;
-  readonly key: Buffer;
+  /** It is final once the entry begins to join. */
+  key: Buffer;
   /** The key's create revision, or 0 before the entry has joined. */
   revision = 0;
-  readonly #completeKey: Buffer;
+  readonly #namespace: Buffer;
   readonly #ended: AbortController;
   /** Whether an attempt to join may have created the key without telling so. */
   #inDoubt = false;
@@ -109,7 +132,7 @@ export class QueueEntry {
   ) {
     this.client = scope.client;
     this.key = Buffer.concat([queue, Buffer.from(BigInt.asUintN(64, lease.id).toString(16))]);
-    this.#completeKey = Buffer.concat([scope.namespace, this.key]);
+    this.#namespace = scope.namespace;
     this.#ended = linkedController(lease.signal);
     refreshOnRead(this.signal, () => lease.checkExpiry());
   }
@@ -133,25 +156,25 @@ export class QueueEntry {
     const waiting = linkedController(options.signal);
     let entry: QueueEntry | undefined;
     let timer: NodeJS.Timeout | undefined;
+    let joinLimit: NodeJS.Timeout | undefined;
     // An outage must not prolong a limited wait. Nor may it read as a taken lock: `timer` runs once a holder was seen.
-    const giveUp = () =>
-      waiting.abort(
-        timer ? TIME_UP : new UnavailableError(Code.DeadlineExceeded, "the cluster did not answer in time"),
-      );
+    const giveUp = () => waiting.abort(timer ? TIME_UP : noAnswer(scope.obstacle()));
     const longest = Math.max(wait, Math.min(wait + scope.timeout, LIMIT_MILLISECONDS_MIN));
     const limit = longest <= MAX_TIMER ? setTimeout(giveUp, longest) : undefined;
     try {
       const { signal } = waiting;
       signal.throwIfAborted();
-      const grant = () => scope.client.lease(options.ttl ?? DEFAULT_TTL, { signal });
-      const lease = options.lease ?? (await (wait === Infinity ? persist(signal, grant) : grant()));
+      const lease = options.lease ?? (await grantLease(scope, options.ttl ?? DEFAULT_TTL, signal));
       entry = new QueueEntry(scope, queue, lease, !options.lease, value);
       onAbort(
         signal,
         onAbort(entry.signal, (reason) => waiting.abort(reason)),
       );
+      // Only an entry that has a place in the queue waits through an outage.
+      if (scope.timeout <= MAX_TIMER) joinLimit = setTimeout(giveUp, scope.timeout);
       await entry.#reserve(signal);
       await abortable((entry.#joined = entry.#join()), signal);
+      clearTimeout(joinLimit);
       void entry.#guard();
       for (let ahead; (ahead = await entry.#predecessor(signal));) {
         const left = until - performance.now();
@@ -170,6 +193,7 @@ export class QueueEntry {
       throw error;
     } finally {
       clearTimeout(timer);
+      clearTimeout(joinLimit);
       clearTimeout(limit);
       waiting.abort();
     }
@@ -186,7 +210,7 @@ export class QueueEntry {
 
   /** Marks the entry as removed, and returns the error that says so. */
   lose(): LostError {
-    const error = new LostError(`the key ${this.key.toString()} is gone`);
+    const error = new LostError(`the key ${this.key.toString()} is gone: its lease has ended, or it was deleted`);
     this.#ended.abort(error);
     return error;
   }
@@ -236,17 +260,21 @@ export class QueueEntry {
     return (await remove.commit({ signal })).succeeded;
   }
 
+  get #completeKey(): Buffer {
+    return Buffer.concat([this.#namespace, this.key]);
+  }
+
   get #id(): string {
     return this.#completeKey.toString("hex");
   }
 
-  /** Becomes the only entry with this key, after one that is still leaving. */
+  /** Becomes the only entry with its key: waits for another one that is leaving, and otherwise adds a suffix. */
   async #reserve(signal: AbortSignal): Promise<void> {
     const entries = entriesOf.get(this.lease) ?? new Map<string, QueueEntry>();
     entriesOf.set(this.lease, entries);
     for (let other; (other = entries.get(this.#id));) {
-      if (!other.#gone) throw new SharedLeaseError();
-      await abortable(other.#gone, signal);
+      if (other.#gone) await abortable(other.#gone, signal);
+      else this.key = Buffer.concat([this.key, Buffer.from(`-${randomBytes(8).toString("hex")}`)]);
     }
     signal.throwIfAborted();
     entries.set(this.#id, this);

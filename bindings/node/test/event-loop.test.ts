@@ -1,11 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { dueTurn } from "../src/event-loop";
-
-/** Blocks the event loop for a millisecond. */
-function work(): void {
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1);
-}
+import { work } from "./backlog";
 
 test("loops over backlogs let timers run, and advance together", async () => {
   const counts = [0, 0];

@@ -146,7 +146,6 @@ test("a refused release is repeated, and the next contender of its lease waits f
   grantLeases(a, 600);
   const lease = await client.lease(600);
   const lock = await hold(a, client, { lease });
-  assert.equal(await client.tryLock("name", { lease }), undefined);
   const release = lock.release();
   (await a.next(methods.txn)).fail(7, "etcdserver: permission denied");
   await assert.rejects(release, { code: 7 });
@@ -177,4 +176,24 @@ test("a try-lock does not outwait an outage", async (t) => {
   grantLeases(a, 600);
   await client.lease(600, { timeout: 60_000 });
   for (const wait of [0, 20]) await assert.rejects(client.tryLock("name", { wait }), { name: "UnavailableError" });
+});
+
+test("a second contender with the same lease has a key of its own", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  const lease = await client.lease(600);
+  const first = await hold(a, client, { lease });
+  const second = await hold(a, client, { lease });
+  assert.match(second.key.toString(), new RegExp(`^${first.key.toString()}-[0-9a-f]{16}$`));
+});
+
+test("a grant whose outcome is unknown is repeated", async (t) => {
+  const { a, client } = await setUp(t);
+  const lock = client.lock("name");
+  const grant = await a.next(methods.leaseGrant);
+  grantLeases(a, 600);
+  grant.fail(10, "kvorum: the result of the write is no longer kept");
+  (await a.next(methods.txn)).reply(pb.TxnResponse, JOINED);
+  (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: true, responses: [{ responseRange: {} }] });
+  assert.equal((await lock).token, 5);
 });

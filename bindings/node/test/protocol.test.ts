@@ -5,6 +5,7 @@ import { Text } from "../src/errors";
 import * as pb from "../src/generated/etcd";
 import { methods } from "../src/transport/methods";
 import { encodeBatch, Kind } from "../src/transport/wire";
+import { assertSharesEventLoop } from "./backlog";
 import { type Received, setUp } from "./fake-node";
 
 const chunk = (status: number, payload: Buffer) =>
@@ -142,6 +143,16 @@ test("a range stream grants credit as it is read, and resumes behind its last ke
   second.send({ kind: Kind.StreamClose });
   await reading;
   assert.deepEqual(keys, ["p1", "p2"]);
+});
+
+test("a loop over one part of a range stream lets timers run", async (t) => {
+  const { a, client } = await setUp(t);
+  const opening = client.rangeStream(prefix("p"));
+  (await a.next()).reply(pb.RangeResponse, { header: { revision: 9 } });
+  const reading = assertSharesEventLoop(await opening);
+  const kvs = Array.from({ length: 100 }, (_, index) => ({ key: Buffer.from(`p${index}`) }));
+  (await a.next()).reply(pb.RangeStreamResponse, { rangeResponse: { kvs } }, Kind.StreamMessage);
+  await reading;
 });
 
 test("no call starts while the client closes its session", async (t) => {

@@ -6,6 +6,7 @@ import { Text } from "../src/errors";
 import * as pb from "../src/generated/etcd";
 import { methods } from "../src/transport/methods";
 import { Kind } from "../src/transport/wire";
+import { assertSharesEventLoop } from "./backlog";
 import { FakeNode, setUp } from "./fake-node";
 
 /** Accepts the next watch at revision 10, after a progress notification that is not the watch's. */
@@ -168,4 +169,10 @@ test("a watch port of another cluster is replaced by the request port", async (t
   a.advertised = { watch: b.endpoint };
   const [, , { peer }] = await Promise.all([client.watch("k"), accept(b, { clusterId: 2n }), accept(a)]);
   assert.deepEqual(a.handedOver, [peer]);
+});
+
+test("a loop over buffered batches lets timers run", async (t) => {
+  const { watch, stream } = await startWatch(t);
+  for (let revision = 11; revision < 111; revision++) stream.send({ events: events(revision) });
+  await assertSharesEventLoop(watch.batches());
 });

@@ -116,6 +116,11 @@ export class Channel {
     onAbort(cluster.closed, () => clearInterval(timer));
   }
 
+  /** Why the channel has no connection, or undefined. */
+  get obstacle(): unknown {
+    return this.#links.current ? undefined : this.#links.lastError;
+  }
+
   /** Starts to connect. If that fails, the next call tries again and reports the cause. */
   prepare(): void {
     if (this.#links.current) return;
