@@ -283,7 +283,7 @@ class QueueEntry:
         found: pb.RangeResponse = yield api.get_response(self.key)
         if not found.kvs or found.kvs[0].create_revision != self.revision:
             self.ending.lose()
-            raise EntryLost(f"{self.key!r} is gone")
+            raise EntryLost(f"{self.key!r} is gone: its lease has ended, or it was deleted")
         if not self._alive:
             raise EntryLost(f"the lease of {self.key!r} has ended")
         return found.header.revision

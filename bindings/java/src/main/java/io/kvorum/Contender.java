@@ -62,7 +62,7 @@ record Contender(Core core, Namespace namespace, long timeoutNanos, Keys queue, 
             return entry.acquire(Math.max(0, deadline - core.loop.now()));
         }, entry -> {
             if (entry != null && !entry.isHeld()) {
-                throw QueueEntry.lostWhileWaiting(); // The result has waited for a thread, or was held back.
+                throw entry.lostWhileWaiting(); // The result has waited for a thread, or was held back.
             }
             return convert.apply(entry);
         }, entry -> {

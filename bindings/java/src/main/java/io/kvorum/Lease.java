@@ -37,7 +37,11 @@ public final class Lease implements AutoCloseable {
     private volatile long validUntil;
     private Loop.Timer expiry;
     private Loop.Timer renewal;
-    private Removal revocation;
+    private volatile Removal revocation;
+    /** Whether the cluster has reported the end of the lease. */
+    private volatile boolean isGone;
+    /** The error of the latest renewal, or null. */
+    private volatile Throwable renewalError;
 
     private Lease(Core core, LeaseGrantResponse granted, long timeoutNanos) {
         this.core = core;
@@ -102,15 +106,30 @@ public final class Lease implements AutoCloseable {
             if (ended.isDone()) {
                 return;
             }
+            renewalError = error;
             if (error != null) {
                 long pause = error instanceof RefusedException ? patience : RETRY_NANOS;
                 renewal = core.loop.after(pause, () -> renew(Math.min(failures + 1, 6)));
             } else if (response.getTTL() > 0 && isAlive()) {
                 renewed(sentAt);
             } else {
+                isGone = response.getTTL() <= 0;
                 lose();
             }
         });
+    }
+
+    /** Says why the lease is no longer alive. For any thread. */
+    String describeEnd() {
+        String ended = "lease " + Long.toHexString(id) + " has ended";
+        if (revocation != null) {
+            return ended + ": it was revoked";
+        }
+        if (isGone) {
+            return ended;
+        }
+        Throwable cause = renewalError;
+        return ended + ": it was not renewed in time" + (cause == null ? "" : " (" + cause.getMessage() + ")");
     }
 
     void lose() {

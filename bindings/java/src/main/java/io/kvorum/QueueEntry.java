@@ -22,8 +22,9 @@ import java.util.function.Consumer;
  * thread.
  *
  * <p>An entry waits for the deletion of the key before it. One transaction reads that key and checks the entry's own,
- * so an entry whose lease has ended never becomes first. Every step is safe to repeat, and is repeated for as long as
- * the lease lives. The entry also watches its own key, to notice its loss at once.
+ * so an entry whose lease has ended never becomes first. Every step is safe to repeat. The entry must join within the
+ * client's timeout, and then repeats its steps for as long as the lease lives. It also watches its own key, to notice
+ * its loss at once.
  *
  * <p>It leaves by revoking its own lease, or on the application's lease by deleting its key. The deletion waits for the
  * outcome of the put, which could otherwise overtake it and leave a key without an owner.
@@ -56,6 +57,10 @@ final class QueueEntry {
     private CompletableFuture<Void> putRecorded;
     private boolean putInDoubt;
     private boolean sawHolder;
+    /** Runs until the entry has a place in the queue: its key, or a turn after an entry with that key. */
+    private Loop.Timer joinLimit;
+    /** Why the entry was lost. It is recorded before leaving revokes the entry's own lease. */
+    private volatile KvorumException lossError;
     private Removal deletion;
 
     /** Unless it {@code waits}, the entry gives up if another is before it. */
@@ -67,8 +72,14 @@ final class QueueEntry {
         loss = new Loss(core.loop);
     }
 
-    static RefusedException lostWhileWaiting() {
-        return new RefusedException(Errors.NOT_FOUND, "the lease or its key was lost while waiting");
+    /** The error of a wait whose lease or key has ended. For any thread. */
+    KvorumException lostWhileWaiting() {
+        if (lossError != null) {
+            return lossError;
+        }
+        return new RefusedException(Errors.NOT_FOUND, lease.isAlive()
+                ? "the key " + key.toStringUtf8() + " is gone: its lease has ended, or it was deleted"
+                : lease.describeEnd());
     }
 
     /** Joins the queue, and completes when the entry is first, or with null. Cancelling the result leaves it. */
@@ -81,6 +92,7 @@ final class QueueEntry {
                 lease = given;
                 key = contender.queue().key().concat(ByteString.copyFromUtf8(Long.toHexString(lease.id())));
                 lease.entries.add(this);
+                joinLimit = core.loop.after(contender.timeoutNanos(), () -> giveUp(noAnswer()));
                 join();
             } else if (!granted.isCancelled()) {
                 // A lease that may have been granted has no key, so the attempt had no effect on the queue.
@@ -104,8 +116,19 @@ final class QueueEntry {
         if (sawHolder || user != null && user.knowsHolder()) {
             return new UnavailableException(Errors.DEADLINE_EXCEEDED, "deadline exceeded while waiting in the queue");
         }
+        return noAnswer();
+    }
+
+    private UnavailableException noAnswer() {
+        KvorumException cause = core.calls.obstacle;
         return new UnavailableException(waits ? Errors.UNAVAILABLE : Errors.DEADLINE_EXCEEDED,
-                "the cluster did not answer in time");
+                "the cluster did not answer in time" + (cause == null ? "" : " (" + cause.getMessage() + ")"));
+    }
+
+    /** From now on, this entry and its successors wait through an outage. */
+    private void markQueued() {
+        joinLimit.cancel();
+        successors.forEach(QueueEntry::markQueued);
     }
 
     /** Whether this entry has the lock or waits for a holder. Its successors do not ask the cluster themselves. */
@@ -138,6 +161,9 @@ final class QueueEntry {
         } else if (waits || other.ended.isDone()) {
             sawHolder |= other.knowsHolder();
             other.successors.add(this);
+            if (other.revision != 0 && !other.ended.isDone()) {
+                markQueued();
+            }
         } else {
             giveUp(null);
         }
@@ -172,6 +198,7 @@ final class QueueEntry {
                 giveUp(waits ? new RefusedException(Errors.FAILED_PRECONDITION,
                         "another contender uses the same lease for this name") : null);
             } else {
+                markQueued();
                 onDeletion(key, joined, this::guard);
                 advance();
             }
@@ -265,7 +292,8 @@ final class QueueEntry {
     /** The key or the lease has ended. */
     void lose() {
         if (!ended.isDone()) {
-            first.completeExceptionally(core.calls.isClosed() ? Errors.closed() : lostWhileWaiting());
+            lossError = core.calls.isClosed() ? Errors.closed() : lostWhileWaiting();
+            first.completeExceptionally(lossError);
             leave();
             loss.report();
         } else if (lease.ended.isDone()) {
@@ -286,6 +314,9 @@ final class QueueEntry {
     CompletableFuture<Void> leave() {
         if (ended.complete(null)) {
             granted.cancel(false);
+            if (joinLimit != null) {
+                joinLimit.cancel();
+            }
             watchers.forEach(core.watches::remove);
         }
         if (lease == null) {
