@@ -6,6 +6,7 @@ import contextlib
 import functools
 import uuid
 from collections.abc import Callable, Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ import pytest
 from tests.bindings.driver import Client, Connect, Driver
 from tests.bindings.programs import DRIVERS, EXTERNAL
 from tests.bindings.routes import GRPC, NATIVE, ROUTES, Route
+from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.network import Network, NoNamespaces
 
@@ -108,3 +110,29 @@ def client(connect: Connect, cluster: Cluster, language: str) -> Client:
 def prefix() -> bytes:
     """A prefix that no other test uses."""
     return uuid.uuid4().hex[:8].encode() + b"/"
+
+
+@pytest.fixture
+def each_language(route, connect, cluster, prefix):
+    """Runs `case(client, relay, name)` for all languages. The client's only way to the cluster is the relay."""
+
+    def run_case(case, target=None, variants=((),), relay_class=Relay, **options):
+        with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(route.languages) * len(variants)) as threads:
+            runs = {}
+            for language in route.languages:
+                for number, variant in enumerate(variants):
+                    relay = stack.enter_context(relay_class(target or cluster.endpoint(0)))
+                    client = stack.enter_context(connect(language, [relay.address], discover=False, **options))
+                    name = b"%s%s%d" % (prefix, language.encode(), number)
+                    runs[language, variant] = threads.submit(case, client, relay, name, *variant)
+            errors = {which: error for which, future in runs.items() if (error := future.exception())}
+        for error in errors.values():
+            raise AssertionError(errors) from error
+
+    return run_case
+
+
+@pytest.fixture
+def witness(connect, cluster):
+    """A client whose network has no faults."""
+    return connect("python", [cluster.endpoint(0)])

@@ -37,6 +37,7 @@ _OPEN_OPTIONS = ("discover", "exactly_once", "user", "password", "curve_server_k
 _RANGE_OPTIONS = ("serializable", "keys_only", "count_only", "sort_order", "sort_target")
 LINE_BYTES_MAX = 64 << 20
 BLOCK_SECONDS = 4
+SLOW_SECONDS = 0.01
 _OUTPUT = threading.Lock()
 
 
@@ -157,6 +158,8 @@ class Commands:
         emit({"notice": handle} | notice)
         if listener == "block":
             self.block(handle)
+        elif listener == "slow":
+            time.sleep(SLOW_SECONDS * len(notice.get("events", ())))
         elif listener and "error" not in notice:
             raise {"raise": RuntimeError, "fatal": Fatal}[listener]("the listener fails")
 

@@ -11,7 +11,6 @@ import contextlib
 import re
 import shutil
 import time
-from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
@@ -27,32 +26,6 @@ from tests.timing import HANG_SECONDS, slowness
 
 TTL, LONG_TTL = 3, 600
 OPS = ("lock", "campaign")
-
-
-@pytest.fixture
-def each_language(route, connect, cluster, prefix):
-    """Runs `case(client, relay, name)` for all languages. The client's only way to the cluster is the relay."""
-
-    def run_case(case, target=None, variants=((),), relay_class=Relay, **options):
-        with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(route.languages) * len(variants)) as threads:
-            runs = {}
-            for language in route.languages:
-                for number, variant in enumerate(variants):
-                    relay = stack.enter_context(relay_class(target or cluster.endpoint(0)))
-                    client = stack.enter_context(connect(language, [relay.address], discover=False, **options))
-                    name = b"%s%s%d" % (prefix, language.encode(), number)
-                    runs[language, variant] = threads.submit(case, client, relay, name, *variant)
-            errors = {which: error for which, future in runs.items() if (error := future.exception())}
-        for error in errors.values():
-            raise AssertionError(errors) from error
-
-    return run_case
-
-
-@pytest.fixture
-def witness(connect, cluster):
-    """A client whose network has no faults."""
-    return connect("python", [cluster.endpoint(0)])
 
 
 def holds(holder):

@@ -12,7 +12,7 @@ export interface Command {
   spread?: boolean;
   namespace?: string;
   lease_handle?: string;
-  listener?: "raise" | "fatal" | "block";
+  listener?: "raise" | "fatal" | "block" | "slow";
   discover?: boolean;
   exactly_once?: boolean;
   user?: string;

@@ -12,6 +12,7 @@ import {
   type OpResult,
   type QueueOptions,
   type Txn,
+  type WatchEvent,
 } from "../src";
 import {
   bytes,
@@ -46,11 +47,13 @@ function notify(handle: string, notice: object): void {
   if (handles.has(handle)) print({ notice: handle, ...notice });
 }
 
+const SLOW_MILLISECONDS = 10;
 const LISTENER_FAULT = "the listener has failed";
 
 /** What a listener does after its notice. `ended` aborts when its handle ends. */
 async function misbehave({ listener }: Command, ended: AbortSignal): Promise<void> {
   raise(listener);
+  if (listener === "slow") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SLOW_MILLISECONDS);
   if (listener === "block" && !ended.aborted) await once(ended, "abort");
 }
 
@@ -216,8 +219,9 @@ async function execute(command: Command, controller: AbortController): Promise<o
         watch.close();
         controller.abort();
       });
-      return void forward(command, signal, watch.batches(), (events) => ({
-        events: events.map((event) => ({ type: event.type, pair: pair(event.kv), prev: pair(event.prevKv) })),
+      const source: AsyncIterable<WatchEvent | WatchEvent[]> = command.listener === "slow" ? watch : watch.batches();
+      return void forward(command, signal, source, (events) => ({
+        events: [events].flat().map((event) => ({ type: event.type, pair: pair(event.kv), prev: pair(event.prevKv) })),
       }));
     }
     case "abandon": {

@@ -36,10 +36,13 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
 
 /** Makes the client available to the conformance suite, on standard input and output (tests/bindings/DRIVER.md). */
 public final class Driver {
+    private static final Duration SLOW = Duration.ofMillis(10);
+
     private final Map<String, Client> clients = new ConcurrentHashMap<>();
     /** The clients as they were built, since closing a namespace does nothing. */
     private final Map<String, Client> roots = new ConcurrentHashMap<>();
@@ -231,7 +234,11 @@ public final class Driver {
             @Override
             public void onEvents(List<Event> events) {
                 notice(handle, "events", events);
-                misbehave(command);
+                if (command.text("listener").equals("slow")) {
+                    events.forEach(event -> LockSupport.parkNanos(SLOW.toNanos()));
+                } else {
+                    misbehave(command);
+                }
             }
 
             @Override
