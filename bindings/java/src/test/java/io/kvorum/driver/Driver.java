@@ -95,6 +95,10 @@ public final class Driver {
             }
             case "cancel" -> Optional.ofNullable(running.get(command.number("target")))
                     .ifPresent(target -> target.cancel(true));
+            case "view_read", "view_get", "view_wait", "view_current" -> {
+                View view = (View) handles.get(command.text("handle"));
+                return of(CompletableFuture.supplyAsync(() -> Recipes.ask(view, command), threads), result -> result);
+            }
             default -> {
                 Client client = clients.get(command.text("client"));
                 return start(command, command.has("timeout_ms") ? client.withTimeout(command.timeout()) : client);
@@ -173,8 +177,6 @@ public final class Driver {
                 handles.put(handle, view);
                 return Results.object();
             });
-            case "view_read", "view_get", "view_wait", "view_current" -> of(CompletableFuture.supplyAsync(
-                    () -> Recipes.ask((View) handles.get(handle), command), threads), result -> result);
             case "register" -> of(Recipes.register(command, client), instance -> {
                 handles.put(handle, instance);
                 return Results.object("key", instance.key());
