@@ -1093,7 +1093,7 @@ class HelloRequest(_message.Message):
     def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ..., chunks: bool = ..., watches: bool = ..., parts: bool = ...) -> None: ...
 
 class HelloResponse(_message.Message):
-    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions", "cancellation", "watches", "instance_id")
+    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions", "cancellation", "watches", "instance_id", "timeline")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -1104,6 +1104,7 @@ class HelloResponse(_message.Message):
     CANCELLATION_FIELD_NUMBER: _ClassVar[int]
     WATCHES_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     protocol: int
     version: str
@@ -1114,7 +1115,16 @@ class HelloResponse(_message.Message):
     cancellation: bool
     watches: bool
     instance_id: str
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ..., cancellation: bool = ..., watches: bool = ..., instance_id: _Optional[str] = ...) -> None: ...
+    timeline: Timeline
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ..., cancellation: bool = ..., watches: bool = ..., instance_id: _Optional[str] = ..., timeline: _Optional[_Union[Timeline, _Mapping]] = ...) -> None: ...
+
+class Timeline(_message.Message):
+    __slots__ = ("id", "restored")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    restored: bool
+    def __init__(self, id: _Optional[int] = ..., restored: bool = ...) -> None: ...
 
 class WatchStreamOptions(_message.Message):
     __slots__ = ("require_leader", "chunks")

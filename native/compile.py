@@ -273,6 +273,7 @@ MODULES = {
         "cluster.ipc.shared_clock",
         "cluster.ipc.origins",
         "cluster.ipc.shared_status",
+        "cluster.ipc.shared_timeline",
         "cluster.ipc.visible_revision",
         "cluster.ipc.transport",
         "cluster.runtime.cost_clock",

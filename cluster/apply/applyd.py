@@ -216,7 +216,7 @@ class Applyd:
         self._intake = Intake(link, calls.scheduler)
         self._batch_bytes_max = member.limits.batch_bytes_max
         request_bytes_max = member.limits.max_request_bytes
-        self._maintenance = maintenance = Maintenance(
+        self.maintenance = maintenance = Maintenance(
             session,
             calls,
             reads,
@@ -658,7 +658,7 @@ class Applyd:
         self._lessor.tick(raft.ticks - self._timeout_ticks)
         raft.upgrade_format()
         raft.proposals.resend(raft.ticks, all=False)
-        self._maintenance.tick()
+        self.maintenance.tick()
         self._reporter.tick()
         self._membership.tick(raft.ticks - self._timeout_ticks)
         self.space.auto_compaction.tick()

@@ -95,16 +95,24 @@ class ChangeFeedCalls:
         return Result(0, self._keyspace.revision, response.SerializeToString())
 
     def tick(self) -> None:
-        if self._waiting:
+        if not self._keyspace.journal.history:
             self._begin_history()
+        if self._waiting:
+            self._serve_waiting()
         if self._followers:
             self._limit_sweep(self._clock())
 
     def _begin_history(self) -> None:
-        """Serve the waiting Changes calls once the journal has begun, and fail those that have timed out.
+        """Propose an empty log entry, which begins the journal, unless another one is pending.
 
-        The journal begins with a log entry, so an empty one is proposed if no other is pending.
+        This does not wait for a write, because clients recognize their cluster by the ID of the journal's history.
         """
+        raft = self._raft
+        if raft.status.leader and raft.features.level() >= JOURNAL and not len(raft.proposals):
+            raft.proposals.add([], [], raft.ticks)
+
+    def _serve_waiting(self) -> None:
+        """Serve the waiting Changes calls once the journal has begun, and fail those that have timed out."""
         raft = self._raft
         waiting = self._waiting
         self._waiting = []
@@ -115,8 +123,6 @@ class ChangeFeedCalls:
                 self._replies.fail(caller, errors.TimedOut())
             else:
                 self._waiting.append((caller, payload, since))
-        if self._waiting and raft.features.level() >= JOURNAL and not len(raft.proposals):
-            raft.proposals.add([], [], raft.ticks)
 
     def _limit_sweep(self, now: float) -> None:
         """Stop the sweep before the events that recent clients have not fetched, for at most HOLD_SECONDS."""

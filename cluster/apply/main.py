@@ -39,6 +39,7 @@ from cluster.config.root_password import can_read_again
 from cluster.datadir.epochs import new_nonce, next_epoch
 from cluster.datadir.unusable import UnusableDataDir
 from cluster.ipc.shared_clock import SharedClock
+from cluster.ipc.shared_timeline import SharedTimeline
 from cluster.runtime import log, memory_limit
 from cluster.runtime.cost_clock import CostClock
 from cluster.runtime.exits import Exit, exit_for_setting
@@ -218,6 +219,8 @@ def _serve(
     exporter = Exporter(config.store_dir, link.wake_on)
     measurements = Measurements(config, keyspace)
     member_list = MemberListFile(config.run_dir)
+    shared_timeline = SharedTimeline(config.run_dir)
+    shared_history = b""
     options = _options(
         config, epoch, metrics, engine, keyspace, link, reserve, exporter, jwt, audit, repair.health, measurements
     )
@@ -239,6 +242,9 @@ def _serve(
             metrics.last_turn.set_to_current_time()
             if exporter.children:
                 exporter.reap()
+            if applyd.raft.ticks != tick or keyspace.journal.history != shared_history:
+                shared_history = keyspace.journal.history
+                shared_timeline.set(applyd.maintenance.timeline())
             if applyd.raft.ticks != tick:  # once per tick
                 tick = applyd.raft.ticks
                 heap.turn()

@@ -101,7 +101,14 @@ class Maintenance:
             )
         unauthenticated = (self._keyspace.auth.on or self._root.is_closed) and caller.principal is None
         reply = self._node.hello(() if unauthenticated else self._keyspace.members, self._request_bytes_max)
+        reply.timeline.CopyFrom(self.timeline())
         self._replies.reply(caller, Result(0, self._revision, reply.SerializeToString()))
+
+    def timeline(self) -> pb.Timeline:
+        """The proof of this member's cluster for clients (docs/internals/client-design.md)."""
+        keyspace = self._keyspace
+        is_restored = bool(self._node.snapshot_id or keyspace.membership.roster.forced)
+        return pb.Timeline(id=int.from_bytes(keyspace.journal.history[:8], "big"), restored=is_restored)
 
     def status(self, caller: Caller, payload: bytes) -> None:
         """Serve etcd's Maintenance.Status. The response includes metrics on request, for `kvorumctl top`."""

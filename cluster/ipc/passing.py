@@ -53,9 +53,9 @@ def asks_for_watches(batch: bytes) -> bool:
     return (record.method, record.kind, hello.protocol, hello.watches) == (Method.HELLO, Kind.CALL, wire.PROTOCOL, True)
 
 
-def acceptance(hello: bytes, header: pb.ResponseHeader) -> bytes:
+def acceptance(hello: bytes, header: pb.ResponseHeader, timeline: pb.Timeline) -> bytes:
     """The watch process's response to a batch that `asks_for_watches`."""
-    response = pb.HelloResponse(header=header, protocol=wire.PROTOCOL, watches=True)
+    response = pb.HelloResponse(header=header, protocol=wire.PROTOCOL, watches=True, timeline=timeline)
     return wire.encode(Method.HELLO, Kind.REPLY, 0, wire.decode(hello)[0].id, response.SerializeToString())
 
 

@@ -18,9 +18,10 @@ from cluster.ipc import passing, sockets
 from cluster.ipc.client_keys import ClientKeys, SubscriberKeys
 from cluster.ipc.message_types import Message, Progress, Status, Tick
 from cluster.ipc.shared_status import SharedStatus
+from cluster.ipc.shared_timeline import SharedTimeline
 from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.ipc.subscribers import Exposed, Subscribers, Subscription
-from cluster.ipc.transport import ClientFrame, Sockets, Ticker, asks_for_chunks, message_of
+from cluster.ipc.transport import ClientFrame, Sockets, Ticker, asks_for_chunks, begins_with_hello, message_of
 from cluster.ipc.visible_revision import VisibleRevision
 from cluster.runtime import native_calls
 from cluster.runtime.metrics import WatchMetrics
@@ -68,6 +69,7 @@ class WatchLink:
         self._apply = own.add(sockets.local_dealer(node.ipc("watch")))
         self._visible = VisibleRevision(node.run_dir)
         self._shared_status = SharedStatus(node.run_dir)
+        self._timeline = SharedTimeline(node.run_dir)
         self._received_bytes = 0  # from apply, in this turn
         self._meter = CallMeter(native_calls.open_rows(metrics.path), native_calls.BOUNDS_SECONDS, self.address)
         self._refusals = sockets.Refusals(metrics.refused_connections)
@@ -101,7 +103,10 @@ class WatchLink:
             yield message
         for client in self._sockets.receive_clients(self._clients):
             self._meter.received(client.identity, client.frame, _now())
-            yield client
+            if begins_with_hello(client.frame) and passing.asks_for_watches(client.frame):
+                self._greet(client.identity, client.frame)
+            else:
+                yield client
         if self._sockets.woken_by(self._adopter.fd):
             self._adopt()
         if self._subscriber_keys and (failed or self._sockets.woken_by(self._subscriber_keys.fd)):
@@ -139,9 +144,14 @@ class WatchLink:
         """
         for identity, hello in self._adopter.take():
             self._meter.received(identity, hello, _now())
-            if asks_for_chunks(hello):
-                self.enable_chunks(identity)
-            self.send(identity, passing.acceptance(hello, self._header))  # its queue has no message yet
+            self._greet(identity, hello)
+
+    def _greet(self, identity: bytes, hello: bytes) -> None:
+        """Respond to a Hello that asks for watches, from which the client learns whether this is its cluster."""
+        if asks_for_chunks(hello):
+            self.enable_chunks(identity)
+        if self.send(identity, passing.acceptance(hello, self._header, self._timeline.get())) is False:
+            self.disconnect(identity)  # it does not read its responses
 
     def user(self, identity: bytes) -> str:
         """The user to whom a client's CURVE key is mapped, or ""."""

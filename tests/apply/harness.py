@@ -71,7 +71,7 @@ class ApplydHarness:
         options |= {"election_ticks": ELECTION, "timeout_ticks": TIMEOUT}
         built = apply_options(self.keyspace, metrics, quota_bytes=quota_bytes, export=self.export, **options)
         self.apply = Applyd(self.keyspace, _Link(self), Node(), metrics, built)  # type: ignore[arg-type]
-        self.apply._maintenance._published_at = 1 << 60  # no entries about members
+        self.apply.maintenance._published_at = 1 << 60  # no entries about members
         self.apply._lessor._lead_proposed = (1, 1 << 60)  # and none about leases
         self.session = 0
         self.index = 0
