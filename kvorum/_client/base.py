@@ -102,7 +102,7 @@ class BaseClient(ABC):
             second._channel.endpoints.learn(channel.endpoints.proven(), proven=True)
             second._channel.endpoints.learn(channel.endpoints)
             second._keys.adopt(keys)
-            second._channel.cluster = channel.cluster
+            second._channel.share_cluster(channel)
             if second._channel.login is not None and channel.login is not None:
                 second._channel.login.adopt(channel.login)
             return second

@@ -65,6 +65,7 @@ from kvorum.core.retry import RetryPolicy, fails_over
 from kvorum.core.sender import Sender
 from kvorum.core.session import SESSION_BYTES_MAX, Session
 from kvorum.core.stream_calls import StreamCalls, ended_early
+from kvorum.core.timelines import REPEAT_SECONDS, Timelines, has_not_begun
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
 
@@ -110,6 +111,7 @@ class Channel:
         self.login = login
         self.cluster = 0
         """The ID of the cluster, from the first response to Hello."""
+        self.timelines = Timelines(endpoints.given())
         self.discovery = Discovery(endpoints, login)
         self._rng = rng
         self._discover = discover
@@ -165,6 +167,11 @@ class Channel:
         carry_over(calls, self._session, self._backlog)
         self.wake_at = now
         self._sweep_at = now
+
+    def share_cluster(self, other: Channel) -> None:
+        """Accept only the cluster of `other`, another channel of the same client."""
+        self.cluster = other.cluster
+        self.timelines = other.timelines
 
     def reseed(self, seed: bytes) -> None:
         """Reseed an unused channel after a fork, so that the child makes other random choices than its parent."""
@@ -329,6 +336,9 @@ class Channel:
             self._suspect(current, now, "does not support sessions")
         elif now >= current.probe_at:
             self._probe(current, now)
+        if current is not None and now >= current.hello_at:
+            current.hello_at = NEVER
+            current.hello_due = True
         is_refresh_due = now >= self.discovery.refresh_at
         if is_refresh_due:
             self.discovery.refresh(self.current, now)
@@ -350,7 +360,7 @@ class Channel:
         elif self.current.phase < Phase.READY:
             wake = min(wake, self.current.give_up_at)
         else:
-            wake = min(wake, self.current.probe_at)
+            wake = min(wake, self.current.probe_at, self.current.hello_at)
             if self.login is not None and self._awaits_login:
                 wake = min(wake, self.login.due_at)
         self.wake_at = wake
@@ -616,6 +626,7 @@ class Channel:
         """Handle the first response to Hello: make the connection ready and note the node's features, or drop it."""
         try:
             hello = connection.route.read_hello(status, payload, self.cluster)
+            self.timelines.admit(hello, connection.endpoint, connection.route.address)
         except DecodeError:
             self.lost(connection, now, "sent a malformed answer to Hello")
             return
@@ -630,7 +641,9 @@ class Channel:
         self._learn(connection, hello, now)
 
     def _learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
-        """Update the endpoints from the members that a response to Hello lists."""
+        """Learn the cluster's timeline and its members' endpoints from a response to Hello."""
+        self.timelines.learn(hello, connection.route.address)
+        connection.hello_at = now + REPEAT_SECONDS if has_not_begun(hello) else NEVER
         connection.member_id = connection.member_id or hello.header.member_id  # etcd tells it only to a user
         if self._discover and connection is self.current:
             self.discovery.learn(connection, hello, now)

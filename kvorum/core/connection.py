@@ -43,6 +43,7 @@ class Connection(Dial):
         "cancels",
         "direct",
         "farewell",
+        "hello_at",
         "hello_due",
         "hello_id",
         "may_be_etcd",
@@ -74,6 +75,7 @@ class Connection(Dial):
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}
         self.hello_id = 0
+        self.hello_at = float("inf")  # when to repeat Hello, because the node's timeline had not begun
         self.hello_due = False  # Hello is to be repeated, for the list of members
         self.member_list_due = False  # Hello listed only one member, and a MemberList is to confirm that
         self.member_list_id = 0

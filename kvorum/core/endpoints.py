@@ -32,6 +32,7 @@ import math
 from collections.abc import Iterable, Iterator
 from random import Random
 
+from kvorum._shared import host_port
 from kvorum.core.client_urls import Chosen, ClientUrl, url_of
 from kvorum.errors import KvorumError
 
@@ -98,13 +99,23 @@ def _host(address: str) -> str:
     return address.rpartition("://")[2].rpartition(":")[0]
 
 
+def is_local(address: str) -> bool:
+    """Whether the address is one of this machine, which means something else on each."""
+    return address.startswith("ipc://") or _is_loopback(_host(address))
+
+
+def is_forwarded(via: str, native: str) -> bool:
+    """Whether a node that advertises `native` was reached at another port, `via`."""
+    are_tcp = via.startswith("tcp://") and native.startswith("tcp://")
+    return are_tcp and host_port.split(via).port != host_port.split(native).port
+
+
 def usable(addresses: Iterable[str], via: str) -> list[str]:
     """Filter a node's advertised addresses to those reachable from this machine. `via` is that node's endpoint.
 
     Malformed addresses and wildcard addresses like 0.0.0.0 are dropped. A loopback address is usable only if `via` is
     one, too: then the node runs on this machine.
     """
-    is_local = via.startswith("ipc://") or _is_loopback(_host(via))
     reachable = []
     for address in addresses:
         try:
@@ -112,7 +123,7 @@ def usable(addresses: Iterable[str], via: str) -> list[str]:
         except ValueError:
             continue
         if parsed.startswith("ipc://") or (
-            _host(parsed) not in _ANYWHERE and (is_local or not _is_loopback(_host(parsed)))
+            _host(parsed) not in _ANYWHERE and (is_local(via) or not is_local(parsed))
         ):
             reachable.append(parsed)
     return reachable

@@ -54,7 +54,7 @@ from kvorum.core.channel import Channel
 from kvorum.core.connection import Phase
 from kvorum.core.discovery import Members
 from kvorum.core.endpoints import Endpoints, of_same_host
-from kvorum.core.hello import KeyRefused, hello_error, is_from_handshake, is_other_cluster, key_refused
+from kvorum.core.hello import KeyRefused, hello_error, is_from_handshake, is_other_cluster, key_refused, require_cluster
 from kvorum.core.login import NEVER, TOKEN_SLOT, needs_login, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
 from kvorum.core.watch_connection import Connection, Topic
@@ -87,7 +87,7 @@ class WatchChannel:
     Args:
       has_user: the client can log in.
       on_leaderless: called with the ID of a member that has no leader, so that the client's calls leave it too.
-      calls: the channel of the client's calls. Only its endpoints, members, dial limit and cluster's ID are read.
+      calls: the channel of the client's calls. Only what it knows about the cluster is used, and its dial limit.
     """
 
     def __init__(
@@ -349,10 +349,10 @@ class WatchChannel:
         self._set_wake()
 
     def connected(self, connection: Connection, now: float) -> None:
-        """Go on after the handshake: send Hello if this is a node's port for calls, and otherwise open the watches."""
+        """Go on after the handshake: send Hello, unless this is a watch port and there is no timeline to compare."""
         if connection.phase is not Phase.DIALING:
             return
-        if connection.endpoint in self._routes.request_ports:
+        if connection.endpoint in self._routes.request_ports or self._calls.timelines.are_known:
             connection.phase = Phase.HELLO_SENT
             connection.await_hello(now, self.endpoints.hello_seconds(connection.endpoint, self._dial_seconds))
             self._outbox.append(HELLO)
@@ -360,12 +360,16 @@ class WatchChannel:
             self._ready(connection, now)
 
     def _hello_answered(self, connection: Connection, batch: bytes, now: float) -> None:
-        """Handle the response to Hello, which is sent only to a node's port for calls, and not to its watch port.
+        """Handle the response to Hello, before which the node gets neither the token nor a watch.
 
         The connection becomes ready if the node serves watches there and belongs to the client's cluster. Otherwise it
         is dropped. Raises struct.error or DecodeError if the response is malformed.
         """
         _, _, _, status, _ = HEADER.unpack_from(batch)
+        if status == errors.Code.UNIMPLEMENTED and connection.endpoint not in self._routes.request_ports:
+            if self._is_admitted(connection, pb.HelloResponse(), now):  # a watch port of 0.8.0 has no Hello
+                self._ready(connection, now)
+            return
         if status:
             text = batch[HEADER.size :].decode("utf-8", "replace")
             self.lost(connection, now, text)
@@ -374,9 +378,19 @@ class WatchChannel:
         hello = pb.HelloResponse.FromString(batch[HEADER.size :])
         if not hello.watches:
             self.lost(connection, now, "has not passed the connection to its watch process")
-        elif self._is_of_cluster(connection, hello.header, now):
+        elif self._is_admitted(connection, hello, now) and self._is_of_cluster(connection, hello.header, now):
             self._routes.member_ids[connection.endpoint] = hello.header.member_id
             self._ready(connection, now)
+
+    def _is_admitted(self, connection: Connection, hello: pb.HelloResponse, now: float) -> bool:
+        """Whether the response to Hello allows the node's use. If not, the connection is closed."""
+        try:
+            require_cluster(self._cluster, hello.header)
+            self._calls.timelines.admit(hello, connection.endpoint, connection.endpoint)
+        except KvorumError as error:
+            self.lost(connection, now, error.text)
+            return False
+        return True
 
     def _count_refusal(self, connection: Connection, error: KvorumError, now: float) -> None:
         """Record a refused TLS or CURVE handshake, and end the waiting watches if all endpoints have refused for long.

@@ -13,11 +13,10 @@ from random import Random
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._shared import host_port
 from kvorum.core.client_urls import ClientUrl, url_of
 from kvorum.core.dial import Dial
 from kvorum.core.discovery import Members
-from kvorum.core.endpoints import Endpoints, of_same_host, usable
+from kvorum.core.endpoints import Endpoints, is_forwarded, of_same_host, usable
 from kvorum.wire import PROTOCOL, Kind, Method, encode
 
 LEADERLESS_SECONDS = 10.0
@@ -32,7 +31,7 @@ HELLO = encode(
     1,
     pb.HelloRequest(protocol=PROTOCOL, client="kvorum-python", watches=True).SerializeToString(),
 )
-"""The encoded Hello, which is the first batch that a watch channel sends to a request port."""
+"""The encoded Hello, which is the first batch that a watch channel sends."""
 
 
 class Routes:
@@ -64,7 +63,7 @@ class Routes:
         has_served = via in self.request_ports and via in self.endpoints.proven()
         if isinstance(via, ClientUrl):
             self._use_client_urls(via)
-        elif responder.native and (not own_port or has_served or _is_forwarded(via, responder.native)):
+        elif responder.native and (not own_port or has_served or is_forwarded(via, responder.native)):
             self._knows_all = False
             self._fallback = {}
             self._use_request_port(via)
@@ -182,8 +181,3 @@ def _responder(hello: pb.HelloResponse) -> pb.Endpoint:
 def _own_watch_port(hello: pb.HelloResponse, via: str) -> list[str]:
     """The watch port of the member that has responded, if it is usable."""
     return usable([of_same_host(_responder(hello).watch, via)], via)
-
-
-def _is_forwarded(via: str, native: str) -> bool:
-    are_tcp = via.startswith("tcp://") and native.startswith("tcp://")
-    return are_tcp and host_port.split(via).port != host_port.split(native).port

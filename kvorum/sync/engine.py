@@ -111,7 +111,7 @@ class Engine:
             raise RuntimeError("a callback must not wait for a call: it would wait forever")
         if self._spare is None:
             spare = Engine(self._new_channel(), self._new_channel, self._keys)
-            spare.channel.cluster = self.channel.cluster
+            spare.channel.share_cluster(self.channel)
             self._spare = spare
         return self._spare.available()
 

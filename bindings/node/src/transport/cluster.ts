@@ -7,7 +7,11 @@ import { Connection } from "./connection";
 import { CONNECT_MILLISECONDS, type HandshakeLimit } from "./handshake-limit";
 import { methods } from "./methods";
 import type { Dialer } from "./socket";
+import { ownEndpoints, Timelines } from "./timelines";
 import { Kind } from "./wire";
+
+/** How soon Hello is repeated at a node whose timeline has not begun. */
+const REPEAT_MILLISECONDS = 250;
 
 /** A connection to a request port, and the node's response to Hello. */
 export interface Link {
@@ -20,6 +24,7 @@ export interface Link {
 
 export class Cluster {
   #id?: bigint;
+  readonly #timelines: Timelines;
   #lastRequestId = 0;
   #discovered: Address[] = [];
   readonly #memberIds = new Map<string, bigint>();
@@ -41,6 +46,7 @@ export class Cluster {
   ) {
     [this.preferred] = spread ? shuffled(seeds) : seeds;
     this.proven = new Set(seeds.map(formatAddress));
+    this.#timelines = new Timelines(seeds);
   }
 
   /** The request ports by name, the configured ones first. */
@@ -102,6 +108,7 @@ export class Cluster {
       try {
         const began = performance.now();
         const hello = await this.greet(connection, target, "", deadline, watches);
+        if (!watches) this.#awaitTimeline(connection, target, hello);
         const roundTripMilliseconds = Math.min(began - dialedAt, performance.now() - began);
         return { connection, address: target, hello, roundTripMilliseconds };
       } catch (error) {
@@ -112,7 +119,17 @@ export class Cluster {
     });
   }
 
-  /** Sends Hello, and learns the members from the response. */
+  /** Repeats Hello until the node's timeline has begun. After a failure, a later Hello brings the timeline. */
+  #awaitTimeline(connection: Connection, address: Address, hello: pb.HelloResponse): void {
+    if (hello.timeline?.id !== 0n) return;
+    const repeat = async (deadline: Deadline) =>
+      this.#awaitTimeline(connection, address, await this.greet(connection, address, "", deadline));
+    setTimeout(() => {
+      if (connection.usable) this.within(CONNECT_MILLISECONDS, repeat).catch(ignore);
+    }, REPEAT_MILLISECONDS).unref();
+  }
+
+  /** Sends Hello, checks that the node belongs to the cluster, and learns the members from the response. */
   async greet(
     connection: Connection,
     address: Address,
@@ -178,6 +195,7 @@ export class Cluster {
   #learn(source: Address, hello: pb.HelloResponse): void {
     const name = formatAddress(source);
     this.checkId(name, hello.header);
+    this.#timelines.admit(source, hello);
     const members: Address[] = [];
     for (const member of hello.members.filter((each) => each.native && each.watch)) {
       const address = reachable(member.native, source);
@@ -194,9 +212,4 @@ export class Cluster {
     // A node shows only itself to a client that has not logged in, which says nothing about the others.
     if (this.discover && members.length > 1) this.#discovered = members;
   }
-}
-
-/** The endpoints of the member that has responded, if it has published them. */
-export function ownEndpoints({ members, header }: pb.HelloResponse): pb.Endpoint | undefined {
-  return members.find((each) => each.memberId === header?.memberId && each.native && each.watch);
 }

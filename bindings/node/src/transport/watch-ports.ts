@@ -3,17 +3,18 @@ import { ignore } from "../deadline";
 import { Code, UnavailableError } from "../errors";
 import type * as pb from "../generated/etcd";
 import { formatAddress, reachable, type Target } from "./addresses";
-import { type Cluster, ownEndpoints } from "./cluster";
+import type { Cluster } from "./cluster";
 import type { Connection } from "./connection";
 import type { HandshakeLimit } from "./handshake-limit";
 import { Progress } from "./progress";
+import { ownEndpoints } from "./timelines";
 
 const WATCH_PORT_MILLISECONDS = 1000;
 
 export interface WatchLink {
   connection: Connection;
   progress: Progress;
-  /** Throws if a response comes from another cluster. A watch port has no Hello that would show it earlier. */
+  /** Throws if a response comes from another cluster. A watch port of 0.8.0 has no Hello that shows it earlier. */
   checkId(header: pb.ResponseHeader | undefined): void;
 }
 
@@ -70,9 +71,13 @@ export class WatchPorts {
         address.host === source.host ? [{ ...address, ip: source.ip }] : await cluster.resolve(address, deadline);
       let failure: unknown;
       for (const target of targets) {
+        let connection: Connection | undefined;
         try {
-          return this.#link(await cluster.connect(target, deadline), checkId);
+          connection = await cluster.connect(target, deadline);
+          if (hello.timeline) await cluster.greet(connection, address, "", deadline, true);
+          return this.#link(connection, checkId);
         } catch (error) {
+          connection?.close("Hello failed");
           failure = error;
         }
       }

@@ -24,9 +24,13 @@ record Address(String host, int port) {
         return port < 1 || port > 65535 ? Optional.empty() : Optional.of(new Address(host, port));
     }
 
+    boolean isLoopback() {
+        return LOOPBACK.matcher(host).matches();
+    }
+
     /** This advertised address, as a client can use it that reached the advertising node at {@code via}. */
     Address seenFrom(Address via) {
-        boolean remoteLoopback = LOOPBACK.matcher(host).matches() && !LOOPBACK.matcher(via.host).matches();
+        boolean remoteLoopback = isLoopback() && !via.isLoopback();
         return remoteLoopback || WILDCARDS.contains(host) ? new Address(via.host, port) : this;
     }
 

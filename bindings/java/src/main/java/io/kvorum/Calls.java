@@ -121,7 +121,7 @@ final class Calls implements Connection.Handler {
             @Override
             void receive(WireRecord record) {
                 if (link == current) {
-                    members.learn(link.member, link.turn, record.parse(parser));
+                    learn(link, record.parse(parser));
                 }
                 super.receive(record);
             }
@@ -278,14 +278,26 @@ final class Calls implements Connection.Handler {
             return;
         }
         HelloResponse hello = record.parse(HelloResponse.parser());
-        if (members.isOurs(hello.getHeader())) {
+        members.doubt(link.member.address, hello).ifPresentOrElse(link.connection::end, () -> {
             link.hello = hello;
             members.greeted(link.connection.greetingNanos());
-            members.learn(link.member, link.turn, hello);
+            learn(link, hello);
             tried.clear();
             refusing.clear();
-        } else {
-            link.connection.end(Errors.otherCluster(link.member.address));
+        });
+    }
+
+    /** Learns from a response to Hello, and repeats it until the node's timeline has begun. */
+    private void learn(Link link, HelloResponse hello) {
+        members.learn(link, hello);
+        if (Timelines.hasNotBegun(hello) && !link.awaitsTimeline) {
+            link.awaitsTimeline = true;
+            loop.after(Timelines.REPEAT_NANOS, () -> {
+                link.awaitsTimeline = false;
+                if (link == current) {
+                    repeatHello();
+                }
+            });
         }
     }
 

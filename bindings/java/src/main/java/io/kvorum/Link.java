@@ -26,6 +26,8 @@ final class Link {
      * long outage would make an idle client's next call wait long at a hidden address.
      */
     boolean isAwaited;
+    /** Whether Hello is about to be repeated, because the node's timeline had not begun. */
+    boolean awaitsTimeline;
 
     Link(Members.Member member, Connection connection, long helloId) {
         this.member = member;

@@ -11,6 +11,7 @@ import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Stream;
@@ -51,6 +52,7 @@ final class Members {
     }
 
     private final List<Address> configured;
+    private final Timelines timelines;
     private final boolean discover;
     private final Map<Address, Member> known = new LinkedHashMap<>();
     private final boolean spread;
@@ -64,6 +66,7 @@ final class Members {
 
     Members(List<Address> configured, boolean discover, boolean spread) {
         this.configured = configured;
+        this.timelines = new Timelines(configured);
         this.discover = discover;
         this.spread = spread;
         configured.forEach(address -> known.computeIfAbsent(address, this::create).proven = true);
@@ -155,6 +158,11 @@ final class Members {
         return header.getClusterId() == clusterId;
     }
 
+    /** Why the node that has sent this response to Hello must not be used, if it may belong to another cluster. */
+    Optional<KvorumException> doubt(Address source, HelloResponse hello) {
+        return isOurs(hello.getHeader()) ? timelines.doubt(source, hello) : Optional.of(Errors.otherCluster(source));
+    }
+
     /** Whether any member has ever responded. */
     boolean wasReached() {
         return clusterId != 0;
@@ -166,8 +174,10 @@ final class Members {
         known.values().removeIf(member -> !ids.contains(member.id) && !configured.contains(member.address));
     }
 
-    void learn(Member from, int turn, HelloResponse hello) {
-        if (turn == from.turn) {
+    void learn(Link link, HelloResponse hello) {
+        timelines.learn(link, hello);
+        Member from = link.member;
+        if (link.turn == from.turn) {
             working = from;
         }
         from.proven = true;

@@ -46,7 +46,7 @@ final class Scout implements Connection.Handler {
     @Override
     public void received(Connection connection, WireRecord record) {
         boolean accepted = record.method() == Method.HELLO.number && record.status() == 0
-                && members.isOurs(record.parse(HelloResponse.parser()).getHeader());
+                && members.doubt(connection.address, record.parse(HelloResponse.parser())).isEmpty();
         connection.close();
         if (accepted) {
             searching = false;

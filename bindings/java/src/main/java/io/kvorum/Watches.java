@@ -30,7 +30,7 @@ final class Watches implements Connection.Handler {
             .setProgressRequest(WatchProgressRequest.getDefaultInstance()).build().toByteArray();
     private static final byte[] PROGRESS_OF_ALL = WatchRequest.newBuilder()
             .setProgressRequest(WatchProgressRequest.newBuilder().setAllStreams(true)).build().toByteArray();
-    private static final byte[] HAND_OVER = Link.HELLO.toBuilder().setWatches(true).build().toByteArray();
+    private static final byte[] HELLO = Link.HELLO.toBuilder().setWatches(true).build().toByteArray();
 
     private enum Route { WATCH_PORT, REQUEST_PORT }
 
@@ -102,7 +102,7 @@ final class Watches implements Connection.Handler {
         if (connection == null && !connect()) {
             return;
         }
-        if (isAwaitingHandOver()) {
+        if (isAwaitingHello()) {
             return;
         }
         List<Watcher> oversized = new ArrayList<>();
@@ -118,8 +118,13 @@ final class Watches implements Connection.Handler {
         oversized.forEach(watcher -> fail(watcher, new RefusedException(Errors.INVALID_ARGUMENT, Errors.TOO_LARGE)));
     }
 
-    private boolean isAwaitingHandOver() {
-        return route == Route.REQUEST_PORT && !established;
+    private boolean isAwaitingHello() {
+        return needsHello() && !established;
+    }
+
+    /** Whether the connection begins with Hello. A watch port of 0.8.0, which reports no timeline, has none. */
+    private boolean needsHello() {
+        return route == Route.REQUEST_PORT || link.hello.hasTimeline();
     }
 
     private void open(Watcher watcher, String token, byte[] request) {
@@ -147,7 +152,9 @@ final class Watches implements Connection.Handler {
         } else {
             route = Route.REQUEST_PORT;
             connection = new Connection(loop, link.member.address, link.turn, Connection.GREETING_NANOS, curve, this);
-            connection.send(Method.HELLO.number, WireRecord.CALL, 0, ++lastId, HAND_OVER);
+        }
+        if (needsHello()) {
+            connection.send(Method.HELLO.number, WireRecord.CALL, 0, ++lastId, HELLO);
         }
         return true;
     }
@@ -161,11 +168,12 @@ final class Watches implements Connection.Handler {
             return;
         }
         HelloResponse hello = record.parse(HelloResponse.parser());
-        if (!calls.members.isOurs(hello.getHeader())) {
-            connection.end(Errors.otherCluster(connection.address));
+        Optional<KvorumException> doubt = calls.members.doubt(connection.address, hello);
+        if (doubt.isPresent()) {
+            connection.end(doubt.get());
         } else if (hello.getWatches()) {
             established = true;
-            link.member.servesWatches = true;
+            link.member.servesWatches |= route == Route.REQUEST_PORT;
         } else {
             connection.end("the node has not passed the connection to its watch process");
         }
@@ -207,7 +215,7 @@ final class Watches implements Connection.Handler {
         Watcher watcher = streams.get(record.id());
         if (record.id() == 0) {
             from.end("the node is shutting down");
-        } else if (isAwaitingHandOver()) {
+        } else if (isAwaitingHello()) {
             greeted(record);
         } else if (record.id() == progressStream) {
             progressReported(record);
