@@ -122,9 +122,7 @@ def usable(addresses: Iterable[str], via: str) -> list[str]:
             parsed = _address(address)
         except ValueError:
             continue
-        if parsed.startswith("ipc://") or (
-            _host(parsed) not in _ANYWHERE and (is_local(via) or not is_local(parsed))
-        ):
+        if parsed.startswith("ipc://") or (_host(parsed) not in _ANYWHERE and (is_local(via) or not is_local(parsed))):
             reachable.append(parsed)
     return reachable
 

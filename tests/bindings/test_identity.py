@@ -1,4 +1,4 @@
-"""A client never moves to another cluster, even to one with the same IDs (docs/internals/protocol.md, C28)."""
+"""A client never moves to another cluster, even to one with the same IDs (docs/internals/protocol.md)."""
 
 import contextlib
 import shutil
@@ -101,9 +101,7 @@ def values(watch):
         pytest.param(Old, Cluster, id="no remote proof", marks=pytest.mark.soak),
     ],
 )
-def test_c28_a_client_waits_for_its_tunnel_beside_a_local_node(
-    route, connect, tmp_path, remote_kind, local_kind
-):
+def test_a_client_waits_for_its_tunnel_beside_a_local_node(route, connect, tmp_path, remote_kind, local_kind):
     with (
         local_kind(tmp_path / "local", nodes=1) as local,
         twin_of(local, tmp_path / "remote", remote_kind) as remote,
@@ -129,7 +127,7 @@ def test_c28_a_client_waits_for_its_tunnel_beside_a_local_node(
         assert neighbour.hello().header.revision == written
 
 
-def test_c28_a_cluster_that_was_created_anew_is_refused_and_gets_no_secret(route, connect, tmp_path):
+def test_a_cluster_that_was_created_anew_is_refused_and_gets_no_secret(route, connect, tmp_path):
     with Cluster(tmp_path, nodes=1) as cluster, Relay(cluster.endpoint(0), records=True) as relay:
         enable_auth(cluster.endpoint(0))
         clients, watches = connected(connect, route, [relay.address], **ROOT)
@@ -153,7 +151,7 @@ def test_c28_a_cluster_that_was_created_anew_is_refused_and_gets_no_secret(route
 
 
 @pytest.mark.soak
-def test_c28_a_watch_port_of_another_cluster_is_not_used(route, connect, tmp_path):
+def test_a_watch_port_of_another_cluster_is_not_used(route, connect, tmp_path):
     """The request port has the advertised number, so the clients try the advertised watch port."""
     with Cluster(tmp_path / "local", nodes=1) as local:
         with admin(local.endpoint(0)) as neighbour:
@@ -174,7 +172,7 @@ def test_c28_a_watch_port_of_another_cluster_is_not_used(route, connect, tmp_pat
 
 
 @pytest.mark.soak
-def test_c28_three_members_that_were_created_anew_are_refused(route, connect, tmp_path):
+def test_three_members_that_were_created_anew_are_refused(route, connect, tmp_path):
     with Cluster(tmp_path) as cluster:
         clients, watches = connected(connect, route, [cluster.endpoint(0)])
         recreate(cluster)
@@ -185,7 +183,7 @@ def test_c28_three_members_that_were_created_anew_are_refused(route, connect, tm
 
 @pytest.mark.soak
 @pytest.mark.parametrize(("kind", "is_forwarded"), [(Cluster, True), (Old, False)], ids=["proofs", "no proofs"])
-def test_c28_a_local_cluster_keeps_its_failover(route, connect, tmp_path, kind, is_forwarded):
+def test_a_local_cluster_keeps_its_failover(route, connect, tmp_path, kind, is_forwarded):
     with kind(tmp_path) as cluster, Relay(cluster.endpoint(0)) as relay:
         clients, watches = connected(connect, route, [relay.address if is_forwarded else cluster.endpoint(0)])
         for node in range(3):
@@ -199,7 +197,7 @@ def test_c28_a_local_cluster_keeps_its_failover(route, connect, tmp_path, kind, 
 
 
 @pytest.mark.soak
-def test_c28_clients_follow_an_upgrade_and_its_way_back(route, connect, tmp_path):
+def test_clients_follow_an_upgrade_and_its_way_back(route, connect, tmp_path):
     with Old(tmp_path, settings={"compatible-with": "0.8"}) as cluster:
         old = cluster.source
         clients, watches = connected(connect, route, [cluster.endpoint(0)])
@@ -214,7 +212,7 @@ def test_c28_clients_follow_an_upgrade_and_its_way_back(route, connect, tmp_path
 
 
 @pytest.mark.soak
-def test_c28_clients_follow_a_survivor_that_they_have_discovered(route, connect, tmp_path):
+def test_clients_follow_a_survivor_that_they_have_discovered(route, connect, tmp_path):
     with Cluster(tmp_path) as cluster:
         clients, watches = connected(connect, route, [cluster.endpoint(0)])
         with admin(cluster.endpoint(2)) as survivor:
@@ -229,7 +227,7 @@ def test_c28_clients_follow_a_survivor_that_they_have_discovered(route, connect,
 
 
 @pytest.mark.soak
-def test_c28_clients_follow_a_restore(route, connect, tmp_path):
+def test_clients_follow_a_restore(route, connect, tmp_path):
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
         clients, _ = connected(connect, route, [cluster.endpoint(0)])
         with admin(cluster.endpoint(0)) as client, open(tmp_path / "backup", "wb") as file:
@@ -242,10 +240,12 @@ def test_c28_clients_follow_a_restore(route, connect, tmp_path):
 
 
 @pytest.mark.soak
-def test_c28_a_client_that_connects_before_the_cluster_has_begun_learns_its_timeline(route, connect, tmp_path):
+def test_a_client_that_connects_before_the_cluster_has_begun_learns_its_timeline(route, connect, tmp_path):
     with contextlib.closing(Cluster(tmp_path)) as cluster, contextlib.ExitStack() as stack:
         cluster.start(0, wait=False)
-        relays = {language: stack.enter_context(Relay(cluster.endpoint(0), records=True)) for language in route.languages}
+        relays = {
+            language: stack.enter_context(Relay(cluster.endpoint(0), records=True)) for language in route.languages
+        }
         clients = [connect(language, [relay.address], discover=False) for language, relay in relays.items()]
         gets = [client.start("get", key=b"k") for client in clients]
 
@@ -259,4 +259,10 @@ def test_c28_a_client_that_connects_before_the_cluster_has_begun_learns_its_time
             get.answer()
         with admin(cluster.endpoint(0)) as client:
             timeline = eventually(lambda: client.hello().timeline.id)
-        eventually(lambda: all_have_seen(timeline.to_bytes(8, "little")), what="a repeated Hello")
+
+        def all_have_learned():
+            for client in clients:  # a synchronous client without discovery does nothing between its calls
+                client("get", key=b"k")
+            return all_have_seen(timeline.to_bytes(8, "little"))
+
+        eventually(all_have_learned, what="a repeated Hello")
