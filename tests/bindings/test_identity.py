@@ -1,4 +1,4 @@
-"""A client never moves to another cluster, even to one with the same IDs (docs/internals/protocol.md)."""
+"""A client never moves to another cluster, even to one with the same IDs (docs/internals/protocol.md, C41)."""
 
 import contextlib
 import shutil
@@ -101,7 +101,7 @@ def values(watch):
         pytest.param(Old, Cluster, id="no remote proof", marks=pytest.mark.soak),
     ],
 )
-def test_a_client_waits_for_its_tunnel_beside_a_local_node(route, connect, tmp_path, remote_kind, local_kind):
+def test_c41_a_client_waits_for_its_tunnel_beside_a_local_node(route, connect, tmp_path, remote_kind, local_kind):
     with (
         local_kind(tmp_path / "local", nodes=1) as local,
         twin_of(local, tmp_path / "remote", remote_kind) as remote,
@@ -127,7 +127,7 @@ def test_a_client_waits_for_its_tunnel_beside_a_local_node(route, connect, tmp_p
         assert neighbour.hello().header.revision == written
 
 
-def test_a_cluster_that_was_created_anew_is_refused_and_gets_no_secret(route, connect, tmp_path):
+def test_c41_a_cluster_that_was_created_anew_is_refused_and_gets_no_secret(route, connect, tmp_path):
     with Cluster(tmp_path, nodes=1) as cluster, Relay(cluster.endpoint(0), records=True) as relay:
         enable_auth(cluster.endpoint(0))
         clients, watches = connected(connect, route, [relay.address], **ROOT)
@@ -151,7 +151,7 @@ def test_a_cluster_that_was_created_anew_is_refused_and_gets_no_secret(route, co
 
 
 @pytest.mark.soak
-def test_a_watch_port_of_another_cluster_is_not_used(route, connect, tmp_path):
+def test_c41_a_watch_port_of_another_cluster_is_not_used(route, connect, tmp_path):
     """The request port has the advertised number, so the clients try the advertised watch port."""
     with Cluster(tmp_path / "local", nodes=1) as local:
         with admin(local.endpoint(0)) as neighbour:
@@ -172,7 +172,7 @@ def test_a_watch_port_of_another_cluster_is_not_used(route, connect, tmp_path):
 
 
 @pytest.mark.soak
-def test_three_members_that_were_created_anew_are_refused(route, connect, tmp_path):
+def test_c41_three_members_that_were_created_anew_are_refused(route, connect, tmp_path):
     with Cluster(tmp_path) as cluster:
         clients, watches = connected(connect, route, [cluster.endpoint(0)])
         recreate(cluster)
@@ -183,7 +183,7 @@ def test_three_members_that_were_created_anew_are_refused(route, connect, tmp_pa
 
 @pytest.mark.soak
 @pytest.mark.parametrize(("kind", "is_forwarded"), [(Cluster, True), (Old, False)], ids=["proofs", "no proofs"])
-def test_a_local_cluster_keeps_its_failover(route, connect, tmp_path, kind, is_forwarded):
+def test_c41_a_local_cluster_keeps_its_failover(route, connect, tmp_path, kind, is_forwarded):
     with kind(tmp_path) as cluster, Relay(cluster.endpoint(0)) as relay:
         clients, watches = connected(connect, route, [relay.address if is_forwarded else cluster.endpoint(0)])
         for node in range(3):
@@ -197,7 +197,7 @@ def test_a_local_cluster_keeps_its_failover(route, connect, tmp_path, kind, is_f
 
 
 @pytest.mark.soak
-def test_clients_follow_an_upgrade_and_its_way_back(route, connect, tmp_path):
+def test_c41_clients_follow_an_upgrade_and_its_way_back(route, connect, tmp_path):
     with Old(tmp_path, settings={"compatible-with": "0.8"}) as cluster:
         old = cluster.source
         clients, watches = connected(connect, route, [cluster.endpoint(0)])
@@ -212,7 +212,7 @@ def test_clients_follow_an_upgrade_and_its_way_back(route, connect, tmp_path):
 
 
 @pytest.mark.soak
-def test_clients_follow_a_survivor_that_they_have_discovered(route, connect, tmp_path):
+def test_c41_clients_follow_a_survivor_that_they_have_discovered(route, connect, tmp_path):
     with Cluster(tmp_path) as cluster:
         clients, watches = connected(connect, route, [cluster.endpoint(0)])
         with admin(cluster.endpoint(2)) as survivor:
@@ -227,7 +227,7 @@ def test_clients_follow_a_survivor_that_they_have_discovered(route, connect, tmp
 
 
 @pytest.mark.soak
-def test_clients_follow_a_restore(route, connect, tmp_path):
+def test_c41_clients_follow_a_restore(route, connect, tmp_path):
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
         clients, _ = connected(connect, route, [cluster.endpoint(0)])
         with admin(cluster.endpoint(0)) as client, open(tmp_path / "backup", "wb") as file:
@@ -240,7 +240,7 @@ def test_clients_follow_a_restore(route, connect, tmp_path):
 
 
 @pytest.mark.soak
-def test_a_client_that_connects_before_the_cluster_has_begun_learns_its_timeline(route, connect, tmp_path):
+def test_c41_a_client_that_connects_before_the_cluster_has_begun_learns_its_timeline(route, connect, tmp_path):
     with contextlib.closing(Cluster(tmp_path)) as cluster, contextlib.ExitStack() as stack:
         cluster.start(0, wait=False)
         relays = {
