@@ -1,7 +1,8 @@
 """The end of a key prefix, and a client's keys for CURVE, ZeroMQ's encryption and authentication mechanism.
 
 `kvorum keygen` creates key files, and so do pyzmq and other ZeroMQ libraries. Local sockets (ipc://) need no keys.
-A client reads its files again for each connection, so keys can be rotated while it runs.
+A client reads its files again for each connection, so keys can be rotated while it runs. Keys from memory have
+arguments of their own, because a path can be valid Z85.
 
 A node that restricts etcd's API generates a *node key*: one key pair that both ends use, in a file that only the node's
 user can read (cluster/config/exposure.py). A client finds it without configuration:
@@ -19,11 +20,11 @@ import ipaddress
 import os
 import re
 import stat
-import struct
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum._shared import host_port
+from kvorum._shared import host_port, key_text
 from kvorum._shared.key_paths import check_key_path
 
 __all__ = ["Curve"]
@@ -49,6 +50,9 @@ class Curve(NamedTuple):
     public: bytes
     secret: bytes
 
+    def __repr__(self) -> str:
+        return f"Curve(server={self.server!r}, public={self.public!r}, secret=...)"
+
     @classmethod
     def of(cls, server_key: str | os.PathLike[str] | None, client_key: str | os.PathLike[str] | None) -> Curve | None:
         """Read the cluster's public key and the client's secret one.
@@ -63,7 +67,7 @@ class Curve(NamedTuple):
             raise ValueError("CURVE needs two files: the cluster's public key and the client's secret key")
         check_key_path("the cluster's CURVE key", server_key)
         check_key_path("the client's CURVE key", client_key)
-        return cls(_load(server_key)[0], *_load_pair(client_key))
+        return cls(_load_public(server_key), *_load_pair(client_key))
 
 
 class Referral(NamedTuple):
@@ -105,7 +109,7 @@ def read_node_key(path: str) -> tuple[Curve, int] | None:
     except OSError:
         return None
     keys = re.search(rb'public-key = "(.{40})"\s+secret-key = "(.{40})"', text)
-    if keys is None or not all(map(_is_key, keys.groups())):
+    if keys is None or not all(map(key_text.is_key, keys.groups())):
         return None
     return Curve(keys[1], keys[1], keys[2]), status.st_uid
 
@@ -132,22 +136,30 @@ class Keyring:
         self, server_key: str | os.PathLike[str] | None = None, client_key: str | os.PathLike[str] | None = None
     ) -> None:
         self.given = Curve.of(server_key or None, client_key or None)
-        """The keys from the files that the program has named, as of the last time that those were usable."""
+        """The keys that the program has given. Those from files are as of the last time that the files were usable."""
         self.found: Curve | None = None
         """The node key of the node that has last responded to Hello, if no keys are given. Watches use it too."""
-        # The program may change its directory. Links are not resolved: Kubernetes replaces secrets by changing one.
-        self._files = [Path(path).absolute() for path in (server_key, client_key) if path]
+        self._files = (_absolute(server_key), _absolute(client_key))
         self._used_file = ""
 
     @classmethod
     def of_arguments(
-        cls, server_key: str | os.PathLike[str] | None, client_key: str | os.PathLike[str] | None
+        cls,
+        server_key: str | os.PathLike[str] | None,
+        client_key: str | os.PathLike[str] | None,
+        server_data: str | bytes | None = None,
+        client_data: str | bytes | None = None,
     ) -> Keyring:
-        """The keys for the arguments of a Python client. An empty path is refused: it must not turn CURVE off."""
-        for argument, path in (("curve_server_key", server_key), ("curve_client_key", client_key)):
-            if path is not None:
-                check_key_path(argument, path)
-        return cls(server_key, client_key)
+        """The keys for the arguments of a Python client. An empty one is refused: it must not turn CURVE off."""
+        server = _read_argument("curve_server_key", server_key, server_data, _load_public, key_text.public_key_of)
+        pair = _read_argument("curve_client_key", client_key, client_data, _load_pair, key_text.pair_of)
+        keyring = cls()
+        if server is not None and pair is not None:
+            keyring.given = Curve(server, *pair)
+            keyring._files = (_absolute(server_key), _absolute(client_key))
+        elif server is not None or pair is not None:
+            raise ValueError("CURVE needs two keys: the cluster's public key and the client's secret key")
+        return keyring
 
     def adopt(self, other: Keyring) -> None:
         """Continue with the keys of another client, even if their files are unusable now."""
@@ -157,21 +169,23 @@ class Keyring:
         self._used_file = other._used_file
 
     def reread(self) -> Curve | None:
-        """Reload the key files that the program has named, and update and return `given`. None without such files.
+        """Reload the key files that the program has named, and update and return `given`.
 
         For a file that is missing or half written, the previous key is kept.
         """
         keys = self.given
-        if keys is not None and self._files:
+        server_file, client_file = self._files
+        if keys is not None and server_file is not None:
             with contextlib.suppress(OSError, ValueError):
-                keys = keys._replace(server=_load(self._files[0])[0])
+                keys = keys._replace(server=_load_public(server_file))
+        if keys is not None and client_file is not None:
             with contextlib.suppress(OSError, ValueError):
-                keys = Curve(keys.server, *_load_pair(self._files[1]))
-            self.given = keys
+                keys = Curve(keys.server, *_load_pair(client_file))
+        self.given = keys
         return keys
 
     def current(self) -> Curve | None:
-        """The keys for a new connection of a watch: those in the program's key files, or else the node key, if any."""
+        """The keys for a new connection of a watch: those that the program has given, or else the node key, if any."""
         return self.reread() or self.found
 
     def node_key(self, path: str) -> Curve | None:
@@ -192,34 +206,33 @@ class Keyring:
         return read_node_key(self._used_file) is not None and is_loopback(address)
 
 
-def _load(path: str | os.PathLike[str]) -> tuple[bytes, bytes | None]:
-    """The public key in a file, and the secret one if it has it."""
-    from zmq import curve_public  # imported lazily: most clients do not use CURVE
-    from zmq.auth.certs import load_certificate
+def _absolute(path: str | os.PathLike[str] | None) -> Path | None:
+    """The path for later reads, when the program may have changed its directory.
 
-    damaged = f"{os.fspath(path)} is damaged, or is not a file of CURVE keys"
-    try:
-        public, secret = load_certificate(path)
-    except ValueError, IndexError:
-        raise ValueError(f"{damaged}: it has no public key") from None
-    if not all(_is_key(key) for key in (public, secret) if key is not None):
-        raise ValueError(f"{damaged}: a key is not 40 characters of Z85")
-    if secret is not None and curve_public(secret) != public:
-        raise ValueError(f"{damaged}: its two keys do not belong together")
-    return public, secret
+    Links are not resolved: Kubernetes replaces secrets by changing one.
+    """
+    return Path(path).absolute() if path else None
+
+
+def _read_argument[T](
+    argument: str,
+    path: str | os.PathLike[str] | None,
+    data: str | bytes | None,
+    load: Callable[[str | os.PathLike[str]], T],
+    parse: Callable[[str, str | bytes], T],
+) -> T | None:
+    """The key that a client gets as `argument`, a path, or as the same name with "_data". None if it gets neither."""
+    if path is None:
+        return None if data is None else parse(argument, data)
+    if data is not None:
+        raise ValueError(f"give {argument} or {argument}_data, not both")
+    check_key_path(argument, path, f"{argument}_data")
+    return load(path)
+
+
+def _load_public(path: str | os.PathLike[str]) -> bytes:
+    return key_text.parse_file(os.fspath(path), Path(path).read_bytes())[0]
 
 
 def _load_pair(path: str | os.PathLike[str]) -> tuple[bytes, bytes]:
-    public, secret = _load(path)
-    if secret is None:
-        raise ValueError(f"{os.fspath(path)} has no secret key: the file NAME.key_secret is needed")
-    return public, secret
-
-
-def _is_key(text: bytes) -> bool:
-    from zmq.utils import z85
-
-    try:
-        return len(z85.decode(text)) == 32
-    except ValueError, KeyError, struct.error:
-        return False
+    return key_text.parse_secret_file(os.fspath(path), Path(path).read_bytes())

@@ -13,10 +13,11 @@ _HARMLESS = re.compile(r"[\w./-]{1,31}|[\w./@~-]+\.[a-z_]+")
 """A plain name that is shorter than any key, or that has a suffix such as ".pem"."""
 
 
-def check_key_path(argument: str, path: str | os.PathLike[str]) -> None:
+def check_key_path(argument: str, path: str | os.PathLike[str], data_argument: str = "") -> None:
     """Raise an error that names `argument`, unless messages may repeat `path`.
 
     It does not check that the file is usable, or that a harmless name exists. Opening the file shows that.
+    `data_argument` is the argument that takes the key itself, if there is one.
 
     Raises:
       ValueError: `path` is empty, as an unset variable leaves it.
@@ -34,5 +35,7 @@ def check_key_path(argument: str, path: str | os.PathLike[str]) -> None:
         reason = error.strerror
     else:
         return
-    advice = "It takes the name of a file, not the key itself. The value is not shown, because it could be a key"
-    raise OSError(number, f"{argument}: {reason}. {advice}")
+    advice = "It takes the name of a file, not the key itself"
+    if data_argument:
+        advice += f", for which there is {data_argument}"
+    raise OSError(number, f"{argument}: {reason}. {advice}. The value is not shown, because it could be a key")

@@ -178,6 +178,8 @@ class Commands:
         options = {name: command[name] for name in _OPEN_OPTIONS if name in command}
         if "timeout_ms" in command:
             options["timeout"] = timeout(command)
+        for name in {"curve_server_key_data", "curve_client_key_data"} & command.keys():
+            options[name] = command[name].encode() if command.get("curve_bytes") else command[name]
         options["spread"] = command.get("spread", False)
         endpoints = command["endpoints"]
         if command.get("shared_name"):

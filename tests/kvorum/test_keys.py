@@ -21,7 +21,7 @@ def test_a_client_takes_its_own_keys_and_the_clusters_public_one(tmp_path: Path)
         Curve.of("", "")
     with pytest.raises(ValueError, match="has no secret key"):
         kvorum.client(curve_server_key=server, curve_client_key=public)
-    with pytest.raises(ValueError, match="needs two files"):
+    with pytest.raises(ValueError, match="needs two keys"):
         kvorum.client(curve_client_key=secret)
     with pytest.raises(OSError, match="missing"):
         kvorum.client(curve_server_key=server, curve_client_key=tmp_path / "missing.key_secret")

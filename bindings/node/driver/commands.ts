@@ -19,6 +19,9 @@ export interface Command {
   password?: string;
   curve_server_key?: string;
   curve_client_key?: string;
+  curve_server_key_data?: string;
+  curve_client_key_data?: string;
+  curve_bytes?: boolean;
   name: string;
   key: string;
   end?: string;

@@ -4,6 +4,7 @@ import { createInterface } from "node:readline";
 import {
   Client,
   ClosedError,
+  type CurveOptions,
   type Leadership,
   type Lease,
   type Lock,
@@ -120,16 +121,26 @@ function queueOptions({ ttl, lease_handle }: Command): QueueOptions {
   return { ttl: number(ttl), lease: lease_handle === undefined ? undefined : lookUp(leases, lease_handle) };
 }
 
+function curveOptions(command: Command): CurveOptions | undefined {
+  const data = (text?: string) => (text !== undefined && command.curve_bytes ? Buffer.from(text) : text);
+  if (command.curve_server_key === undefined && command.curve_server_key_data === undefined) return undefined;
+  return {
+    serverKey: command.curve_server_key,
+    clientKey: command.curve_client_key,
+    serverKeyData: data(command.curve_server_key_data),
+    clientKeyData: data(command.curve_client_key_data),
+  };
+}
+
 function open(command: Command): Client {
-  const { endpoints, discover, user, password, curve_server_key: serverKey, curve_client_key: clientKey } = command;
-  const curve = serverKey === undefined ? undefined : { serverKey, clientKey };
+  const { endpoints, discover, user, password } = command;
   return new Client({
     endpoints,
     discover,
     spread: command.spread ?? false,
     user,
     password,
-    curve,
+    curve: curveOptions(command),
     timeout: command.timeout_ms,
     exactlyOnce: command.exactly_once,
   });

@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { inspect } from "node:util";
 import { curveKeyPair, Reply, Router } from "zeromq";
 import { Client } from "../src";
+import { publicKeyOf } from "../src/transport/curve-text";
 
 test("a key that the node does not allow is refused before the deadline", async (t) => {
   const { publicKey, secretKey } = curveKeyPair();
@@ -50,4 +51,22 @@ test("no error repeats a secret key that stands in place of its path", (t) => {
 test("an empty path does not turn CURVE off", () => {
   assert.throws(() => new Client({ curve: { serverKey: "" } }), /curve.serverKey must be a nonempty string/);
   assert.throws(() => new Client({ curve: "" as never }), /curve must be an object/);
+});
+
+test("keys from memory are not shown, and exclude the same key's file", async () => {
+  const { publicKey, secretKey } = curveKeyPair();
+  const curve = { serverKeyData: publicKey, clientKeyData: secretKey };
+  const client = new Client({ curve });
+  assert.ok(!inspect(client, { depth: Infinity, showHidden: true }).includes(secretKey));
+  await client.close();
+  assert.throws(() => new Client({ curve: { ...curve, clientKey: "app.key_secret" } }), /not both/);
+  assert.throws(() => new Client({ curve: { clientKeyData: secretKey } }), /needs the cluster's public key/);
+  assert.throws(() => new Client({ curve: { ...curve, clientKeyData: null as never } }), /must be a string/);
+});
+
+test("the public key of a secret one is that of libzmq", () => {
+  for (let round = 0; round < 100; round++) {
+    const { publicKey, secretKey } = curveKeyPair();
+    assert.equal(publicKeyOf(secretKey), publicKey);
+  }
 });

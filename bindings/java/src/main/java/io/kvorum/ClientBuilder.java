@@ -1,6 +1,7 @@
 package io.kvorum;
 
 import io.kvorum.proto.AuthenticateRequest;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -73,9 +74,25 @@ public final class ClientBuilder {
 
     /** Encrypts with CURVE, given the cluster's {@code NAME.key} and the client's {@code NAME.key_secret}. */
     public ClientBuilder curve(Path serverKey, Path clientKey) {
-        curve = new CurveKeys(Objects.requireNonNull(serverKey, "serverKey"),
+        curve = CurveKeys.ofFiles(Objects.requireNonNull(serverKey, "serverKey"),
                 Objects.requireNonNull(clientKey, "clientKey"));
         return this;
+    }
+
+    /**
+     * Encrypts with CURVE, given keys from memory. Each is the content of its file, or the bare key in Z85: the
+     * cluster's public key, and the client's secret one.
+     */
+    public ClientBuilder curveData(String serverKey, String clientKey) {
+        curve = CurveKeys.ofData(Objects.requireNonNull(serverKey, "serverKey"),
+                Objects.requireNonNull(clientKey, "clientKey"));
+        return this;
+    }
+
+    /** Like {@link #curveData(String, String)}, for text in UTF-8. */
+    public ClientBuilder curveData(byte[] serverKey, byte[] clientKey) {
+        return curveData(new String(Objects.requireNonNull(serverKey, "serverKey"), StandardCharsets.UTF_8),
+                new String(Objects.requireNonNull(clientKey, "clientKey"), StandardCharsets.UTF_8));
     }
 
     /** Creates the client. It connects when it is first used. */

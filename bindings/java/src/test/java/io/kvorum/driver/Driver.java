@@ -126,6 +126,16 @@ public final class Driver {
         if (command.has("curve_server_key")) {
             builder.curve(Path.of(command.text("curve_server_key")), Path.of(command.text("curve_client_key")));
         }
+        if (command.has("curve_server_key_data")) {
+            String serverKey = command.text("curve_server_key_data");
+            String clientKey = command.text("curve_client_key_data");
+            if (command.flag("curve_bytes")) {
+                builder.curveData(serverKey.getBytes(StandardCharsets.UTF_8),
+                        clientKey.getBytes(StandardCharsets.UTF_8));
+            } else {
+                builder.curveData(serverKey, clientKey);
+            }
+        }
         return builder.build();
     }
 
