@@ -22,10 +22,15 @@ final class Recipes {
                 : client.service(command.bytes("name"));
     }
 
+    /** Only the methods for text have a default TTL. */
     static CompletableFuture<Instance> register(Fields command, Client client) {
         Service service = service(command, client);
-        return command.has("ttl") ? service.register(command.bytes("key"), command.bytes("value"), command.ttl())
-                : service.register(command.bytes("key").toStringUtf8(), command.bytes("value").toStringUtf8());
+        ByteString address = command.bytes("key");
+        ByteString metadata = command.bytes("value");
+        if (!command.has("ttl") && address.isValidUtf8() && metadata.isValidUtf8()) {
+            return service.register(address.toStringUtf8(), metadata.toStringUtf8());
+        }
+        return service.register(address, metadata, command.ttl());
     }
 
     static CompletableFuture<View> view(Fields command, Client client, ViewListener listener) {
