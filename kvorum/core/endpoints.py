@@ -5,7 +5,8 @@
 A *dial* is an attempt to connect to an endpoint. Each of its *steps* has a time limit, such as finding the node's
 address and the handshake.
 
-An endpoint's backoff doubles with each consecutive failure, up to BACKOFF_MAX. A success resets that.
+An endpoint's backoff doubles with each consecutive failure, up to BACKOFF_MAX. A success resets that, unless the
+endpoint fails again within RELAPSE_SECONDS.
 
 A client starts at a random one of the endpoints that the user has given, so a thousand clients with the same list
 spread over its nodes. After a failure it moves to a random endpoint that has not failed, given or discovered, or else
@@ -33,15 +34,17 @@ from collections.abc import Iterable, Iterator
 from random import Random
 
 from kvorum._shared import host_port
+from kvorum.core import backoff
 from kvorum.core.client_urls import Chosen, ClientUrl, url_of
 from kvorum.errors import KvorumError
 
 DEFAULT_PORT = 2381
 ETCD_PORT = 2379
-BACKOFF_MIN = 0.05
-"""The backoff after the first failure, in seconds. It is short, so that a restarted node is found again quickly."""
-BACKOFF_MAX = 1.0
+BACKOFF_MAX = backoff.RECONNECT.longest
 """The maximum backoff in seconds."""
+RELAPSE_SECONDS = 1.0
+"""How long after its backoff an endpoint must work for its next failure to count as the first. Otherwise clients would
+reconnect at full speed to a node that responds to Hello and then drops them."""
 REDIAL_SECONDS = 0.3
 """The shortest time limit for one step of connecting to an endpoint, such as the handshake."""
 DIAL_MARGIN = 1.25
@@ -136,14 +139,28 @@ def of_same_host(address: str, via: str) -> str:
 
 
 class _Endpoint:
-    __slots__ = ("address", "failed_at", "failures", "note", "proven", "reason", "refusal", "retry_at", "symptom")
+    __slots__ = (
+        "address",
+        "earlier_failures",
+        "failed_at",
+        "failures",
+        "note",
+        "proven",
+        "reason",
+        "refusal",
+        "relapse_until",
+        "retry_at",
+        "symptom",
+    )
 
     def __init__(self, address: str, *, proven: bool = False) -> None:
         self.address = address
         self.proven = proven
         self.failures = 0
+        self.earlier_failures = 0  # those before the last success
         self.failed_at = -math.inf
         self.retry_at = 0.0
+        self.relapse_until = -math.inf
         self.reason = ""
         self.note = ""
         self.symptom = ""
@@ -259,6 +276,7 @@ class Endpoints:
         This clears the endpoint's failures and its backoff, and marks it as proven.
         """
         endpoint = self._find(address)
+        endpoint.earlier_failures = endpoint.failures
         endpoint.failures = 0
         endpoint.retry_at = 0.0
         endpoint.reason = ""
@@ -304,9 +322,11 @@ class Endpoints:
             self._has_timed_out = True
             again = False
         again &= now >= endpoint.failed_at + BACKOFF_MAX
-        backoff = 0.0 if again else min(BACKOFF_MIN * 2**endpoint.failures, BACKOFF_MAX)
+        if not endpoint.failures and now < endpoint.relapse_until:
+            endpoint.failures = endpoint.earlier_failures
         endpoint.failures = min(endpoint.failures + 1, 16)
-        endpoint.retry_at = now + backoff * self._rng.uniform(0.5, 1.0)
+        endpoint.retry_at = now if again else now + backoff.RECONNECT.seconds(endpoint.failures, self._rng)
+        endpoint.relapse_until = endpoint.retry_at + RELAPSE_SECONDS
         endpoint.reason = reason
         endpoint.refusal = refusal
         endpoint.failed_at = now

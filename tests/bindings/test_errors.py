@@ -18,7 +18,7 @@ from kvorum.wire import Method
 from tests.bindings.driver import Client, Connect, Failed
 from tests.bindings.programs import ROOT
 from tests.bindings.routes import Route
-from tests.bindings.scripted_nodes import Error, ScriptedNodes
+from tests.bindings.scripted_nodes import DROP, Error, ScriptedNodes
 from tests.timing import eventually, upper_bound
 
 pytestmark = pytest.mark.routes("native")
@@ -208,6 +208,7 @@ class Outage(NamedTuple):
 OUTAGES = {
     "overloaded": Outage("retry", Method.PUT, TOO_MANY),
     "stopping": Outage("reconnect", Method.HELLO, _wire(errors.Stopped)),
+    "dropping": Outage("reconnect", Method.PUT, DROP),
     "rate-limited": Outage("login", Method.AUTHENTICATE, TOO_MANY),
 }
 TIMER_SECONDS = 0.002

@@ -8,7 +8,7 @@ import pytest
 
 import kvorum
 import kvorum.aio
-from kvorum.core.endpoints import BACKOFF_MAX, Endpoints, of_same_host, parse, usable
+from kvorum.core.endpoints import BACKOFF_MAX, RELAPSE_SECONDS, Endpoints, of_same_host, parse, usable
 
 ABC = ["tcp://a:1", "tcp://b:1", "tcp://c:1"]
 
@@ -63,7 +63,7 @@ def test_a_failed_endpoint_backs_off_and_the_next_is_tried() -> None:
     assert endpoints.reasons() == "tcp://a:1: refused; tcp://b:1: refused; tcp://c:1: refused"
 
 
-def test_the_backoff_grows_to_a_bound_and_a_success_resets_it() -> None:
+def test_the_backoff_grows_to_a_bound_and_a_lasting_success_resets_it() -> None:
     endpoints = Endpoints(ABC[:1], Random(0))
     rests = []
     for _ in range(40):
@@ -73,8 +73,12 @@ def test_the_backoff_grows_to_a_bound_and_a_success_resets_it() -> None:
     assert BACKOFF_MAX / 2 <= min(rests[-10:]) <= max(rests[-10:]) <= BACKOFF_MAX
     endpoints.succeeded(ABC[0])
     assert endpoints.choose(0) == ABC[0]
-    endpoints.failed(ABC[0], 0, "refused")
-    assert endpoints.usable_at() <= 0.05
+    endpoints.failed(ABC[0], 0, "lost")
+    assert endpoints.usable_at() >= BACKOFF_MAX / 2
+    later = endpoints.usable_at() + RELAPSE_SECONDS
+    endpoints.succeeded(ABC[0])
+    endpoints.failed(ABC[0], later, "lost")
+    assert endpoints.usable_at() <= later + 0.05
 
 
 def test_clients_of_a_dead_node_retry_at_different_times() -> None:
