@@ -35,6 +35,8 @@ __all__ = ["Update"]
 Pair = tuple[bytes | None, KVMetadata | None]
 
 BACKOFF_SECONDS_MAX = 1.0
+BACKOFF_RUNS_MAX = 16
+"""The delay may exceed BACKOFF_SECONDS_MAX up to this many times a run's duration, so that an overload eases."""
 LAST_RUN_SHARE = 0.9
 """No run begins after this share of the timeout, because a commit that the deadline cuts short is ambiguous."""
 
@@ -62,11 +64,12 @@ class Budget:
         """Wait before the next run. The delay grows with the last run's duration, in which contenders collide."""
         self._conflicts += 1
         now = monotonic()
-        window = (now - self._run_began) * 2 ** min(self._conflicts, 30)
-        delay = random.random() * min(window, BACKOFF_SECONDS_MAX)
-        if now + delay > self._began + self._timeout * LAST_RUN_SHARE:
+        until_last_run = self._began + self._timeout * LAST_RUN_SHARE - now
+        if until_last_run <= 0:
             raise self.exceeded()
-        yield Pause(delay)
+        duration = now - self._run_began
+        longest = max(BACKOFF_SECONDS_MAX, BACKOFF_RUNS_MAX * duration)
+        yield Pause(random.random() * min(duration * 2 ** min(self._conflicts, 30), longest, until_last_run))
         self._run_began = monotonic()
 
 

@@ -13,6 +13,8 @@ import { methods } from "./transport/methods";
 import { compare, Comparison } from "./txn";
 
 const BACKOFF_MILLISECONDS_MAX = 1000;
+/** The delay may exceed that maximum up to this many times a run's duration, so that an overload eases. */
+const BACKOFF_RUNS_MAX = 16;
 /** No run begins after this share of the timeout, because a commit that the deadline cuts short is ambiguous. */
 const LAST_RUN_SHARE = 0.9;
 /** How long after the deadline the function is abandoned. A read fails before that, and its error names the cause. */
@@ -52,11 +54,13 @@ class Budget {
 
   /** Waits before the next run. The delay grows with the last run's duration, in which contenders collide. */
   async backOff(): Promise<void> {
+    this.#conflicts++;
     const now = performance.now();
-    const window = (now - this.#runBegan) * 2 ** Math.min(++this.#conflicts, 30);
-    const delay = Math.random() * Math.min(window, BACKOFF_MILLISECONDS_MAX);
-    if (now + delay > this.#began + this.#timeout * LAST_RUN_SHARE) throw this.#exceeded();
-    await this.#deadline.sleep(delay);
+    const untilLastRun = this.#began + this.#timeout * LAST_RUN_SHARE - now;
+    if (untilLastRun <= 0) throw this.#exceeded();
+    const duration = now - this.#runBegan;
+    const longest = Math.max(BACKOFF_MILLISECONDS_MAX, BACKOFF_RUNS_MAX * duration);
+    await this.#deadline.sleep(Math.random() * Math.min(duration * 2 ** this.#conflicts, longest, untilLastRun));
     this.#runBegan = performance.now();
   }
 

@@ -10,6 +10,8 @@ import java.util.function.Function;
 /** The time that an {@link Update} has for all its runs, and its waits, which an interrupt ends. */
 final class UpdateBudget {
     private static final long BACKOFF_NANOS_MAX = Loop.SECOND;
+    /** The delay may exceed that maximum up to this many times a run's duration, so that an overload eases. */
+    private static final int BACKOFF_RUNS_MAX = 16;
     /** No run begins after this share of the timeout, because a commit that the deadline cuts short is ambiguous. */
     private static final double LAST_RUN_SHARE = 0.9;
 
@@ -46,13 +48,15 @@ final class UpdateBudget {
     void backOff() {
         conflicts++;
         long now = System.nanoTime();
-        double window = Math.scalb((double) (now - runBegan), conflicts);
-        long delay = (long) (ThreadLocalRandom.current().nextDouble() * Math.min(window, BACKOFF_NANOS_MAX));
-        if (now + delay - began > client.timeoutNanos * LAST_RUN_SHARE) {
+        double untilLastRun = client.timeoutNanos * LAST_RUN_SHARE - (now - began);
+        if (untilLastRun <= 0) {
             throw exceeded();
         }
+        double duration = now - runBegan;
+        double longest = Math.min(Math.max(BACKOFF_NANOS_MAX, BACKOFF_RUNS_MAX * duration), untilLastRun);
+        double window = Math.min(Math.scalb(duration, conflicts), longest);
         try {
-            Thread.sleep(Duration.ofNanos(delay));
+            Thread.sleep(Duration.ofNanos((long) (ThreadLocalRandom.current().nextDouble() * window)));
         } catch (InterruptedException _) {
             throw interrupted();
         }
