@@ -204,7 +204,7 @@ def read_until_the_deadline(run: Run) -> None:
 def test_a_function_that_outlasts_the_deadline_is_not_committed(client: Client) -> None:
     update = Update(client, timeout_ms=int(300 * slowness()))
     run = update.next_run()
-    run("put", key=b"late", value=b"")
+    run.start("put", key=b"late", value=b"").exception()  # on a stalled machine, the run may have ended already
     later = Update(client, timeout_ms=int(300 * slowness()))
     assert later.play(read_until_the_deadline).failure().kind == "unavailable"
     run("return")

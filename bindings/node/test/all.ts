@@ -10,5 +10,6 @@ import "./namespace.test";
 import "./protocol.test";
 import "./resend.test";
 import "./runtime.test";
+import "./update.test";
 import "./view.test";
 import "./watch.test";
