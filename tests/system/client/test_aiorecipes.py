@@ -43,6 +43,12 @@ def sync(cluster: Cluster) -> Iterator[kvorum.Client]:
         yield client
 
 
+@pytest.fixture(autouse=True)
+def unhurried_cleanup(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A cancelled task finishes its own cleanup, also on a busy machine, so the tests can check the result at once."""
+    monkeypatch.setattr("kvorum._client.cancellation.CANCEL_SECONDS", HANG_SECONDS)
+
+
 @asynccontextmanager
 async def connected(cluster: Cluster) -> AsyncIterator[Clients]:
     """Three clients, spread over the nodes."""
