@@ -8,11 +8,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from random import Random
 
+from kvorum._client.connection_state import ConnectionState
 from kvorum._client.renewer import CALL_SECONDS
 from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of
 from kvorum.core.call import TIMEOUT_SECONDS, positive
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.connection import Connection
+from kvorum.core.health import Health
 from kvorum.core.login import Login
 from kvorum.core.protocols import DEFAULT_ENDPOINT
 from kvorum.keys import Keyring
@@ -63,6 +65,8 @@ class BaseClient(ABC):
         self._keys = Keyring.of_arguments(curve_server_key, curve_client_key)
         self._new_channel = new_channel
         self._channel = new_channel()
+        self._connection_state = ConnectionState()
+        self._channel.monitor(Health(self._connection_state.report))
         self._discover = discover
         self._user = user
         self._password = password
@@ -99,6 +103,7 @@ class BaseClient(ABC):
 
         def connect() -> C:
             second = create([channel.address, *channel.endpoints.given()])
+            unmonitored(second)
             second._channel.endpoints.learn(channel.endpoints.proven(), proven=True)
             second._channel.endpoints.learn(channel.endpoints)
             second._keys.adopt(keys)
@@ -123,6 +128,12 @@ def connection_of(client: BaseClient) -> Connection | None:
 def login_of(client: BaseClient) -> Login | None:
     """The state of the client's login, or None if it has no user."""
     return client._channel.login
+
+
+def unmonitored[C: BaseClient](client: C) -> C:
+    """Make a new client do without its connection state: it logs nothing, and sends no checks. Returns the client."""
+    client._channel.monitor(Health())
+    return client
 
 
 def adopt_keys(client: BaseClient, keys: Keyring) -> None:

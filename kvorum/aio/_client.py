@@ -21,6 +21,7 @@ from kvorum._client.iterators import guarded_async
 from kvorum._connections.call_transport import CallTransport
 from kvorum._connections.etcd3 import with_hint
 from kvorum.aio.browse import BrowseMethods
+from kvorum.aio.connection_state import TaskSubscription
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper
 from kvorum.aio.methods import RequestMethods
@@ -357,6 +358,35 @@ class Client(BaseClient, RequestMethods, BrowseMethods):
         """Request a progress notification for every watch. See kvorum.Client.request_progress()."""
         self._watcher.request_progress()
 
+    # ---- the connection state
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether a member with a quorum serves this client. See kvorum.Client.is_connected.
+
+        Any thread may read it. An unused client begins to connect if it is read in an event loop.
+        """
+        if self._closed or self._driver.forked:
+            return False
+        self._driver.start()
+        return self._channel.health.is_connected
+
+    def on_connection_change(self, listener: Callable[[bool], object]) -> Callable[[], None]:
+        """Call `listener(is_connected)` for each change until close(). Returns a function that removes the listener.
+
+        It gets True and False in turn, and first True: at once, if the client is connected. It runs in the event loop
+        and may be `async`. Its exceptions go to the loop's exception handler. An unused client begins to connect.
+
+        Raises:
+          RuntimeError: the client's event loop is not the running one.
+        """
+        if self._closed:
+            raise ClientClosed()
+        subscription = TaskSubscription(self._connection_state, listener)
+        self._driver.loop()
+        self._driver.schedule()
+        return subscription.start()
+
     # ---- closing
 
     async def close(self) -> None:
@@ -367,6 +397,7 @@ class Client(BaseClient, RequestMethods, BrowseMethods):
         if self._closed:
             return
         self._closed = True
+        self._connection_state.close()
         if self._driver.forked or self._watcher.forked:  # a forked child leaves its parent's connections alone
             return
         self._keeper.close()

@@ -7,6 +7,7 @@ A *pump* is one round of I/O between the two, which never waits.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 from collections.abc import Callable
 
@@ -71,6 +72,12 @@ class ChannelDriver[C: AnyConnection]:
                 raise RuntimeError(FORKED)
             (self._loop or self.loop()).call_soon(self._turn)
             self._scheduled = True
+
+    def start(self) -> None:
+        """Pump for the first time, unless that has been arranged, or this thread runs no event loop."""
+        if self._loop is None:
+            with contextlib.suppress(RuntimeError):  # no loop is running
+                self.schedule()
 
     def close(self) -> None:
         self._closed = True

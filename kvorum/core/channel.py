@@ -55,6 +55,7 @@ from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
 from kvorum.core.dialer import Dialer
 from kvorum.core.discovery import Discovery
 from kvorum.core.endpoints import Endpoints, parse
+from kvorum.core.health import NO_QUORUM, Health
 from kvorum.core.hello import key_refused, require_cluster
 from kvorum.core.login import NEVER, Login, State
 from kvorum.core.probe import PROBE_SECONDS, movable
@@ -113,6 +114,7 @@ class Channel:
         """The ID of the cluster, from the first response to Hello."""
         self.timelines = Timelines(endpoints.given())
         self.discovery = Discovery(endpoints, login)
+        self.health = Health()
         self._rng = rng
         self._discover = discover
         self.dial_seconds = dial_seconds
@@ -172,6 +174,11 @@ class Channel:
         """Accept only the cluster of `other`, another channel of the same client."""
         self.cluster = other.cluster
         self.timelines = other.timelines
+
+    def monitor(self, health: Health) -> None:
+        """Keep `health` up to date, from the first tick() on."""
+        self.health = health
+        self._set_wake()
 
     def reseed(self, seed: bytes) -> None:
         """Reseed an unused channel after a fork, so that the child makes other random choices than its parent."""
@@ -306,6 +313,7 @@ class Channel:
 
     def end(self, now: float, reason: str) -> None:
         """Finish every call and close every connection, because the client is being closed."""
+        self.health.stop()
         if self.current is not None:
             self.current.farewell = self._sender.last_batch(self.current)
         for connection in self._connections():
@@ -342,9 +350,21 @@ class Channel:
         is_refresh_due = now >= self.discovery.refresh_at
         if is_refresh_due:
             self.discovery.refresh(self.current, now)
-        if self.current is None and (self.outbox or is_refresh_due):
+        is_beat_due = now >= self.health.beat_at
+        if is_beat_due:
+            self._beat(now)
+        # Calls that wait for a retry will soon dial themselves.
+        if self.current is None and (self.outbox or is_refresh_due or (is_beat_due and not self._backlog.retries)):
             self._dial(now)
         self._set_wake()
+
+    def _beat(self, now: float) -> None:
+        """Check that the connected member has a quorum, and leave it if it has not shown that in time."""
+        self.health.beat(now)
+        if self.current is not None and self.health.is_overdue(self.current):
+            self._suspect(self.current, now, NO_QUORUM)
+        if self.current is not None:
+            self.health.check(self.current, self._sender.new_id)
 
     @property
     def _awaits_login(self) -> bool:
@@ -352,7 +372,7 @@ class Channel:
 
     def _set_wake(self) -> None:
         """Set `wake_at` to the earliest time at which tick() has something to do."""
-        wake = min(self._sweep_at, self._backlog.retry_at, self.discovery.refresh_at)
+        wake = min(self._sweep_at, self._backlog.retry_at, self.discovery.refresh_at, self.health.beat_at)
         if self.outbox and (self.current is None or self._dialer.is_idle):
             wake = min(wake, self.endpoints.usable_at())
         if self.current is None:
@@ -495,6 +515,7 @@ class Channel:
         offset = 0
         finished = self.finished
         is_recovering = self.endpoints.lost_seconds > 0
+        health = self.health
         self._now = now
         try:
             while offset < size:
@@ -521,6 +542,8 @@ class Channel:
                         # serves again.
                         if is_recovering and (not call.idempotent or movable(call)):
                             self.endpoints.recovered()
+                        if health.wants_proof:
+                            health.succeeded(connection, call, now)
                         call.reply = batch[offset:end]
                         call.error = None  # clear the error of an earlier attempt
                         call.finished = True
@@ -569,7 +592,7 @@ class Channel:
         """Process a reply that belongs to no pending call. Raises DecodeError.
 
         It is either the node's notice that it stops, or the response to a request of the channel itself: Hello, the
-        login, SessionOpen, MemberList or Status. Any other is late, and is dropped.
+        login, SessionOpen, MemberList, Status or a check of its health. Any other is late, and is dropped.
         """
         if id == 0:  # the node is about to stop, but still responds to pending calls
             self._suspect(connection, now, payload.decode("utf-8", "replace") or "is stopping", move=False)
@@ -584,6 +607,8 @@ class Channel:
         elif id == connection.member_list_id and connection is self.current:
             self.discovery.confirm(connection, status, payload)
             self._set_wake()
+        elif id == self.health.check_id:
+            self.health.checked(connection, _error(status, payload) if status else None, now)
         elif id == connection.probe_id:
             connection.probe_id = 0
             if not status and not pb.StatusResponse.FromString(payload).leader:
@@ -638,6 +663,8 @@ class Channel:
         # A request must fit into a batch with its header and, with sessions, a session record and SessionOpen.
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
+        if not self.outbox:  # otherwise a call will probably show that the member has a quorum
+            self.health.check(connection, self._sender.new_id)
         self._learn(connection, hello, now)
 
     def _learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
@@ -752,6 +779,7 @@ class Channel:
         self._dialer.failed(connection, now, reason)
         if connection.direct and not self.endpoints.others(connection.endpoint, now):
             return
+        self.health.left(connection, reason, now)
         connection.phase = Phase.DRAINING
         self._parts.interrupt(connection, reason)
         self._leave_current()
@@ -809,6 +837,7 @@ class Channel:
             self._parts.interrupt(connection, reason)
             self._leave_current()
             self._dialer.dropped(connection, now, reason, refusal)
+            self.health.left(connection, reason, now)
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
         calls = connection.pending.values()

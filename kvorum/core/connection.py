@@ -50,6 +50,7 @@ class Connection(Dial):
         "member_id",
         "member_list_due",
         "member_list_id",
+        "name",
         "open_id",
         "open_sent_at",
         "pending",
@@ -80,6 +81,7 @@ class Connection(Dial):
         self.member_list_due = False  # Hello listed only one member, and a MemberList is to confirm that
         self.member_list_id = 0
         self.member_id = 0
+        self.name = ""  # the member's, if it has told it
         self.may_be_etcd = False  # the server does not know Hello
         self.sessions = False  # the node supports client sessions, with which a resent write is applied only once
         self.unfit = False  # the node lacks sessions, and a write with an unknown outcome needs a node that has them
@@ -103,6 +105,7 @@ class Connection(Dial):
         self.cancels = hello.cancellation
         self.direct = is_direct(self.route.address, hello)
         self.member_id = hello.header.member_id
+        self.name = hello.name
         # A server without Hello leaves these fields empty, because the gRPC bridge has made up its response.
         self.may_be_etcd = not (hello.name or hello.version or hello.sessions)
         own_addresses = (member.native for member in hello.members if member.member_id == self.member_id)

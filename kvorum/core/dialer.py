@@ -1,8 +1,8 @@
 """Begins the connections of a channel for calls, limits their time, and records in the endpoints how they end.
 
-With discovery, a channel refreshes its list of members also without calls (kvorum.core.discovery). If it has no
-connection then, it dials once, at another endpoint each time. Such an *idle dial* must not delay a later call: its
-failure is not recorded in the endpoints, and it is given up if a call needs a connection.
+A channel also dials without calls, for its connection state (kvorum.core.health) and its list of members
+(kvorum.core.discovery), at another endpoint each time. Such an *idle dial* must not delay a later call: its failure is
+not recorded in the endpoints, and it is given up if a call needs a connection. So it can have the whole dial timeout.
 
 Pure. Each connection has a Route, which finds the way from its endpoint to the node (kvorum.core.route).
 """
@@ -34,27 +34,32 @@ class Dialer:
         if endpoint is None:
             return None
         self.is_idle = not has_calls
-        limit_seconds = self._endpoints.step_seconds(endpoint, self._dial_seconds)
+        limit_seconds = self._step_seconds(endpoint)
         return Connection(Route(endpoint, self._endpoints, limit_seconds), now, limit_seconds)
 
     def begin_step(self, connection: Connection, address: str, now: float) -> None:
         """Start the time limit for a step: finding the node's address, or the handshake at `address`."""
         if connection.phase < Phase.READY:
             connection.phase = Phase.DIALING
-        connection.begin_step(address, now, self._endpoints.step_seconds(address, self._dial_seconds))
+        connection.begin_step(address, now, self._step_seconds(address))
+
+    def _step_seconds(self, address: str) -> float:
+        return self._dial_seconds if self.is_idle else self._endpoints.step_seconds(address, self._dial_seconds)
 
     def connected(self, connection: Connection, now: float) -> None:
         """Record that the handshake is done, and start the time limit of Hello."""
         if connection.phase is Phase.DIALING:
             connection.phase = Phase.CONNECTED
-            connection.await_hello(now, self._endpoints.hello_seconds(connection.endpoint, self._dial_seconds))
+            seconds = self._endpoints.hello_seconds(connection.endpoint, self._dial_seconds)
+            connection.await_hello(now, self._dial_seconds if self.is_idle else seconds)
 
     def give_up_if_due(self, connection: Connection, now: float, *, has_calls: bool) -> str:
         """Give up a dial that has run out of time, or an idle one that is in the way. Returns the reason, or ""."""
-        if self.is_idle and (has_calls or now >= connection.give_up_at):
-            return "the refresh was given up"
+        if self.is_idle and has_calls:
+            return "no answer yet"
         if connection.phase < Phase.READY and now >= connection.give_up_at:
-            self._endpoints.ran_out(connection.limit_seconds)
+            if not self.is_idle:
+                self._endpoints.ran_out(connection.limit_seconds)
             return f"no answer within {connection.limit_seconds:.3g} s"
         return ""
 

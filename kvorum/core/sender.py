@@ -82,17 +82,17 @@ class Sender:
             parts.append(self._hello(connection, slot))
         if connection.member_list_due:
             connection.member_list_due = False
-            connection.member_list_id = self._new_id()
+            connection.member_list_id = self.new_id()
             parts.append(encode(Method.MEMBER_LIST, CALL, slot, connection.member_list_id, b""))
         if connection.probe_due:
             connection.probe_due = False
-            connection.probe_id = self._new_id()
+            connection.probe_id = self.new_id()
             parts.append(encode(Method.STATUS, CALL, slot, connection.probe_id, b""))
         backlog = self._backlog
         if backlog.outbox:
             self._add_calls(parts, connection, slot, now)
         if backlog.held and (not connection.open_id or now >= connection.open_sent_at + OPEN_SECONDS):
-            connection.open_id = self._new_id()
+            connection.open_id = self.new_id()
             connection.open_sent_at = now
             parts.append(encode(Method.SESSION_OPEN, CALL, slot, connection.open_id, b""))
         return b"".join(parts)
@@ -230,7 +230,7 @@ class Sender:
             return b""
         request = pb.SessionCloseRequest(session=session.id).SerializeToString()
         session.ended(session.id)
-        return encode(Method.SESSION_CLOSE, CALL, TOKEN_SLOT if connection.token else 0, self._new_id(), request)
+        return encode(Method.SESSION_CLOSE, CALL, TOKEN_SLOT if connection.token else 0, self.new_id(), request)
 
     def follow(self, earlier: Sender) -> None:
         """Take over from the `earlier` sender after a restart, skipping the IDs that it may have used."""
@@ -238,9 +238,10 @@ class Sender:
         self._next_id = earlier._next_id + 4 * BATCH_RECORDS_MAX
 
     def _hello(self, connection: Connection, slot: int) -> bytes:
-        connection.hello_id = self._new_id()
+        connection.hello_id = self.new_id()
         return encode(Method.HELLO, CALL, slot, connection.hello_id, hello_request("kvorum-python"))
 
-    def _new_id(self) -> int:
+    def new_id(self) -> int:
+        """Take the next request ID."""
         self._next_id += 1
         return self._next_id

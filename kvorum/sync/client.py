@@ -13,6 +13,7 @@ from typing import IO, TYPE_CHECKING, Self, TypeVar, Unpack
 from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
 from kvorum._client.base import BaseClient
+from kvorum._client.connection_state import ThreadSubscription
 from kvorum._client.iterators import guarded
 from kvorum._connections.etcd3 import with_hint
 from kvorum.core import api
@@ -355,6 +356,32 @@ class Client(BaseClient, RequestMethods, WatchMethods, BrowseMethods):
         """The number of unfinished calls of all threads."""
         return self._engine.load
 
+    # ---- the connection state
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether a member with a quorum serves this client. It never waits, so it suits a readiness probe.
+
+        It turns false within about 5 s of an outage, also if the client is idle, and true again by itself. An unused
+        client begins to connect when this is read. A closed client is not connected.
+        """
+        if self._closed or self._engine.forked:
+            return False
+        self._engine.monitor()
+        return self._channel.health.is_connected
+
+    def on_connection_change(self, listener: Callable[[bool], object]) -> Callable[[], None]:
+        """Call `listener(is_connected)` for each change until close(). Returns a function that removes the listener.
+
+        It gets True and False in turn, and first True: at once, if the client is connected. It runs in a thread of its
+        own, and its exceptions go to threading.excepthook. An unused client begins to connect.
+        """
+        if self._closed:
+            raise ClientClosed()
+        subscription = ThreadSubscription(self._connection_state, listener)
+        self._engine.monitor()
+        return subscription.start()
+
     # ---- closing
 
     def close(self) -> None:
@@ -366,6 +393,7 @@ class Client(BaseClient, RequestMethods, WatchMethods, BrowseMethods):
         if is_own and not self._closed and self._watches is not None:
             self._watches.close()
         self._closed = True  # before the locks are reported as lost, so that no holder begins a call that is cut off
+        self._connection_state.close()
         if is_own:
             self._keeper.close()
             for second in list(self._second_clients):

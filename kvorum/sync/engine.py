@@ -5,7 +5,7 @@ A *channel* is the state machine that carries a client's calls to the cluster (k
     one thread        the caller sends its call, polls the sockets and reads the response itself
     several threads   one of them does the I/O for all; the others put their calls into the inbox and wait. Calls that
                       accumulate there are sent as one batch.
-    no call           kvorum.sync.idle_engines does the I/O, so that the channel can refresh its list of members
+    no call           kvorum.sync.idle_engines does the I/O, for the connection state and the list of members
 
 The *I/O lock* determines which thread does the I/O: only its holder touches the channel and the sockets. The inbox is a
 deque, whose append is atomic, so adding a call needs no lock.
@@ -80,6 +80,7 @@ class Engine:
         self._in_callback = False
         self._spare: Engine | None = None
         self._idle_pump: idle_engines.Pump | None = None
+        self._is_monitored = False
         self._closed = False
         self._ended = False
         self._created_in = os.getpid()
@@ -164,6 +165,18 @@ class Engine:
             raise
         return done
 
+    def monitor(self) -> None:
+        """Connect, and keep the connection state up to date from now on, also with green threads."""
+        self.adopt()
+        if self._is_monitored or self._closed:
+            return
+        self._is_monitored = True
+        if self._io is None:
+            self.drive(0.0)
+        self._pump_if_idle()
+        self._idle_pump = weakref.WeakMethod(self._pump_if_idle)
+        idle_engines.add(self._idle_pump, is_awaited=True)
+
     def close_stream(self, stream: Stream) -> None:
         if not (self._closed or self.forked):
             self._closed_streams.append(stream)
@@ -180,14 +193,14 @@ class Engine:
         if self._idle_pump is not None:
             idle_engines.discard(self._idle_pump)
 
-    def _pump_if_idle(self) -> None:
-        """Do one round of I/O if no call is in flight, so that the channel can refresh its list of members.
+    def _pump_if_idle(self) -> bool:
+        """Do one round of I/O if no call is in flight. Returns whether the channel is in the middle of connecting.
 
         The inbox is left alone, so no callback can run in this thread.
         """
         claim = (threading.get_ident(), _NO_CALL)
         if self._lock.setdefault(0, claim) is not claim:  # another thread has the I/O lock
-            return
+            return False
         try:
             if self._sound and self._io is not None and not (self._closed or self.channel.load):
                 poller, transport = self._io
@@ -196,6 +209,7 @@ class Engine:
                     transport.readable(fd)
                 transport.pump(monotonic())
                 self._sound = True
+            return self.channel.current is not None and self.channel.health.is_awaited
         finally:
             self._leave(claim)
 
@@ -319,8 +333,8 @@ class Engine:
             for fd in readable or ():
                 transport.readable(fd)
             transport.pump(now)
-            # Once the channel has scheduled a refresh of its list of members, it needs I/O between calls too.
-            if self._idle_pump is None and channel.discovery.refresh_at != NEVER:
+            # Once the channel has scheduled a beat or a refresh of the members, it needs I/O between calls too.
+            if self._idle_pump is None and min(channel.health.beat_at, channel.discovery.refresh_at) != NEVER:
                 self._idle_pump = weakref.WeakMethod(self._pump_if_idle)
                 idle_engines.add(self._idle_pump)
         finished = channel.finished

@@ -1,7 +1,8 @@
-"""Lets idle synchronous clients keep their lists of cluster members up to date.
+"""Lets idle synchronous clients keep their connection states and their lists of cluster members up to date.
 
-A client asks for the members now and then (kvorum.core.discovery), but its *engine* (kvorum.sync.engine) does I/O only
-within calls. So one thread of the process *pumps* each engine that has no call in flight: it does a round of its I/O.
+A client asks for both now and then (kvorum.core.health, kvorum.core.discovery), but its *engine* (kvorum.sync.engine)
+does I/O only within calls. So one thread of the process *pumps* each engine that has no call in flight: it does a round
+of its I/O. An engine that is connecting is *hurried*: it is pumped more often, because a dial takes several rounds.
 The thread runs none of the application's code, and ends when no engine is left. add() and discard() take no mutex, so
 they are safe in signal handlers.
 """
@@ -22,9 +23,10 @@ from kvorum._client.wakeup import Bell
 from kvorum._connections.transport import has_green_threads
 
 ROUND_SECONDS = 1.0
+HURRIED_SECONDS = 0.02
 _JOIN_STEP_SECONDS = 0.002
 
-Pump = weakref.WeakMethod[Callable[[], None]]
+Pump = weakref.WeakMethod[Callable[[], bool]]
 
 
 class _IdleEngines:
@@ -32,12 +34,16 @@ class _IdleEngines:
 
     def __init__(self) -> None:
         self._pumps: dict[Pump, None] = {}
+        self._hurried: dict[Pump, None] = {}
         self._bell = Bell()
         self._running = threading.Lock()
         self._thread: threading.Thread | None = None
 
-    def add(self, pump: Pump) -> None:
+    def add(self, pump: Pump, *, is_hurried: bool) -> None:
         self._pumps[pump] = None
+        if is_hurried:
+            self._hurried[pump] = None
+            self._bell.ring()
         if not self._running.locked():
             with contextlib.suppress(RuntimeError):  # the interpreter is exiting, or has no thread to spare
                 thread = threading.Thread(target=self._run, name="kvorum-members", daemon=True)
@@ -71,25 +77,40 @@ class _IdleEngines:
         while self._pumps and self._running.acquire(blocking=False):
             try:
                 while self._pumps:
-                    self._bell.wait(ROUND_SECONDS)
+                    self._await_round()
                     for pump in list(self._pumps):
                         self._pump(pump)
             finally:
                 self._running.release()
 
+    def _await_round(self) -> None:
+        """Wait for ROUND_SECONDS or the bell, and pump the hurried engines meanwhile."""
+        until = monotonic() + ROUND_SECONDS
+        while self._hurried and self._pumps and monotonic() < until:
+            self._bell.wait(HURRIED_SECONDS)
+            for pump in list(self._hurried):
+                self._pump(pump)
+        if self._pumps:
+            self._bell.wait(max(0.0, until - monotonic()))
+
     def _pump(self, pump: Pump) -> None:
+        self._hurried.pop(pump, None)
         method = pump()
         if method is None:
             self._pumps.pop(pump, None)
             return
         try:
-            method()
+            if method():
+                self._hurried[pump] = None
         except Exception as error:  # the engine's next call starts afresh
             report(error)
 
 
 def _start_without_signals(thread: threading.Thread) -> None:
     """Start a thread that blocks all signals. It would otherwise receive those that the application blocks later."""
+    if has_green_threads() or not hasattr(signal, "pthread_sigmask"):
+        thread.start()
+        return
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())  # only reads the mask
     try:
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
@@ -109,14 +130,14 @@ def _stop() -> None:
         engines.stop()
 
 
-def add(pump: Pump) -> None:
+def add(pump: Pump, *, is_awaited: bool = False) -> None:
     """Have the thread call an engine's method every ROUND_SECONDS, until it is discarded or the engine is collected.
 
-    Does nothing with green threads, where a thread that never ends would keep `gevent.wait()` from returning. Nor does
-    it on a system without signal masks.
+    `is_awaited` means that the application has asked for the connection state. Only then is there a thread with green
+    threads, where one that never ends keeps `gevent.wait()` from returning, or on a system without signal masks.
     """
-    if hasattr(signal, "pthread_sigmask") and not has_green_threads():
-        _by_process.setdefault(os.getpid(), _IdleEngines()).add(pump)
+    if is_awaited or (hasattr(signal, "pthread_sigmask") and not has_green_threads()):
+        _by_process.setdefault(os.getpid(), _IdleEngines()).add(pump, is_hurried=is_awaited)
 
 
 def discard(pump: Pump) -> None:

@@ -1,8 +1,8 @@
 """A fake node in the test's own process. It speaks the protocol over real ZeroMQ.
 
 `FakeNode(handle)` answers each call with what `handle(record)` returns: the reply's payload as bytes, an error of
-kvorum.errors, or None for no answer. It answers Hello itself. If `handle` is a Store, watches get that store's history.
-If the node has `users`, it answers only those that have logged in.
+kvorum.errors, or None for no answer. It answers Hello and AuthStatus itself. If `handle` is a Store, watches get that
+store's history. If the node has `users`, it answers only those that have logged in.
 """
 
 from __future__ import annotations
@@ -213,6 +213,7 @@ class FakeNode:
         self.tokens: list[bytes] = []
         """All that were given. Empty the list to end them."""
         self.logins = 0
+        self.checks = 0
         self._told: dict[tuple[str, bytes], bytes] = {}
         self.cancellation = False
         self.instance_id = ""
@@ -313,6 +314,9 @@ class FakeNode:
     def _calls(self, peer: bytes, frame: bytes) -> None:
         self.peers.add(peer)
         calls = wire.decode(frame)
+        if [(call.method, call.status) for call in calls] == [(Method.AUTH_STATUS, 0)] and not self.mute:
+            self._answer_check(peer, calls[0])
+            return
         asked = [call for call in calls if call.method != Method.HELLO]
         if asked:
             self.batches.append(asked)
@@ -347,6 +351,13 @@ class FakeNode:
                 out.append(wire.encode(call.method, Kind.REPLY, 0, call.id, answer))
         if out:
             self._router.send_multipart([peer, b"".join(out)])
+
+    def _answer_check(self, peer: bytes, call: Record) -> None:
+        """Answer a check of the connection state, which can come at any time (kvorum.core.health)."""
+        self.checks += 1
+        answer = self.store(call)
+        assert isinstance(answer, bytes)
+        self._router.send_multipart([peer, wire.encode(call.method, Kind.REPLY, 0, call.id, answer)])
 
     def _hello(self) -> bytes:
         header = pb.ResponseHeader(cluster_id=self.cluster, member_id=0xA1)

@@ -23,7 +23,7 @@ import click
 from click.core import ParameterSource
 
 from kvorum import errors
-from kvorum._client.base import adopt_keys
+from kvorum._client.base import adopt_keys, unmonitored
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
 from kvorum.core.hello import KeyRefused
 from kvorum.core.login import Token
@@ -149,7 +149,7 @@ class Settings:
         except (ValueError, OSError) as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         adopt_keys(client, self._keys)
-        return client
+        return unmonitored(client)
 
     @contextmanager
     def connected(self) -> Iterator[Client]:

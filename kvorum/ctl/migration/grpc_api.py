@@ -12,6 +12,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from kvorum import errors
+from kvorum._client.base import unmonitored
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.ctl.migration.stores import ClientFeed, Feed, call_all
 from kvorum.ctl.migration.urls import Url
@@ -63,9 +64,10 @@ class GrpcApi:
     def _new_client(self) -> Client:
         name, password = self._user or (None, None)
         endpoints = [_endpoint(url) for url in self._urls]
-        return Client(
+        client = Client(
             endpoints, discover=False, spread=False, dial_timeout=self._dial_seconds, user=name, password=password
         )
+        return unmonitored(client)
 
 
 def _endpoint(url: Url) -> ClientUrl:
