@@ -113,6 +113,23 @@ export class Client {
     this.leases = new Leases(this.#channel, renewals);
   }
 
+  /**
+   * Whether a member with a quorum serves this client. It turns false within about 5 s of an outage, also if the client
+   * is idle, and true again by itself. An unused client begins to connect when this is read.
+   */
+  get isConnected(): boolean {
+    return this.#transport.calls.health.ask().isConnected;
+  }
+
+  /**
+   * Calls `listener` for each change of `isConnected` until `close()`, and returns a function that removes it. It gets
+   * true and false in turn, and first true: at once, if the client is connected. A promise that it returns is awaited,
+   * and its errors become warnings. An unused client begins to connect.
+   */
+  onConnectionChange(listener: (isConnected: boolean) => unknown): () => void {
+    return this.#transport.calls.health.ask().listen(listener);
+  }
+
   /** A client in which all keys and names are under `prefix`. It shares this client's connections. */
   namespace(prefix: Bytes): Client {
     const whole = Buffer.concat([this.#scope.namespace, bytes("prefix", prefix)]);

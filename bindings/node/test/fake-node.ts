@@ -55,6 +55,7 @@ export class FakeNode {
       (request) => request.reply(pb.SessionOpenResponse, { session: Buffer.from(`s${++this.sessionsOpened}`) }),
     ],
     [methods.status.number, (request) => request.reply(pb.StatusResponse, { leader: this.leader })],
+    [methods.authStatus.number, (request) => request.send({})],
     [methods.sessionClose.number, (request) => request.send({})],
     [methods.authenticate.number, (request) => request.reply(pb.AuthenticateResponse, { token: `t${++this.logins}` })],
   ]);

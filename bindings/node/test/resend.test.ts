@@ -183,6 +183,7 @@ test("an aborted call rejects with the reason, and is not sent if it was still q
 test("a login leaves a member that cannot serve after one timeout", async (t) => {
   const { a, b, client } = await setUp(t, { timeout: 200, user: "ada", password: "secret" });
   for (const node of [a, b]) node.automatic.delete(methods.authenticate.number);
+  a.automatic.delete(methods.authStatus.number);
   const get = client.get("k", { timeout: 60_000 });
   await a.next(methods.authenticate);
   await a.next(methods.authStatus);
@@ -193,6 +194,7 @@ test("a login leaves a member that cannot serve after one timeout", async (t) =>
 test("a call that times out behind a login leaves a member that cannot serve", async (t) => {
   const { a, b, client } = await setUp(t, { user: "ada", password: "secret" });
   for (const node of [a, b]) node.automatic.delete(methods.authenticate.number);
+  a.automatic.delete(methods.authStatus.number);
   const get = client.get("k");
   await a.next(methods.authenticate);
   await assert.rejects(client.get("k", { timeout: 600 }), UnavailableError);
@@ -205,7 +207,6 @@ test("a call that times out behind a login leaves a member that cannot serve", a
 test("a call that times out behind a slow login stays at a member that serves", async (t) => {
   const { a, b, client } = await setUp(t, { user: "ada", password: "secret" });
   a.automatic.delete(methods.authenticate.number);
-  a.automatic.set(methods.authStatus.number, (request) => request.send({}));
   for (const node of [a, b]) node.automatic.set(methods.put.number, succeed);
   const put = client.put("k", "v");
   const login = await a.next(methods.authenticate);
@@ -217,7 +218,6 @@ test("a call that times out behind a slow login stays at a member that serves", 
 
 test("a login stays at a member whose round trip exceeds the client's timeout", async (t) => {
   const node = await FakeNode.start(t);
-  node.automatic.set(methods.authStatus.number, (request) => request.send({}));
   node.automatic.set(methods.put.number, succeed);
   const endpoints = await distant(t, node, 300);
   const client = new Client({ endpoints, discover: false, timeout: 100, user: "ada", password: "secret" });
@@ -232,6 +232,7 @@ test("a login stays at a member whose round trip exceeds the client's timeout", 
 test("one slow Hello does not keep a login at a member that cannot serve", async (t) => {
   const { a, b, client } = await setUp(t, { timeout: 200, user: "ada", password: "secret" });
   for (const node of [a, b]) node.automatic.delete(methods.authenticate.number);
+  a.automatic.delete(methods.authStatus.number);
   const greet = a.automatic.get(methods.hello.number)!;
   a.automatic.set(methods.hello.number, (request) => void setTimeout(() => greet(request), 1500));
   const get = client.get("k", { timeout: 60_000 });

@@ -18,6 +18,7 @@ import type * as pb from "../generated/etcd";
 import type { Cluster, Link } from "./cluster";
 import type { Exchange } from "./connection";
 import { Failover } from "./failover";
+import { Health } from "./health";
 import { Login } from "./login";
 import { type Method, methods } from "./methods";
 import { type Session, Sessions } from "./session";
@@ -81,8 +82,11 @@ function ambiguous(error: unknown): AmbiguousError {
 
 export class Channel {
   readonly login: Login;
+  /** The client's connection state, which is that of its main channel. */
+  readonly health: Health;
+  readonly #isMain: boolean;
   readonly #links: Failover<Link>;
-  /** Used by refreshes while the calls have no connection. Its dials and failures must not delay the next call. */
+  /** For refreshes and checks while the calls have no connection. Its dials and failures must not delay a call. */
   readonly #refreshLinks: Failover<Link>;
   #closing?: ClosedError;
   readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {}, this.#ownOptions())).session);
@@ -96,7 +100,14 @@ export class Channel {
     const { credentials } = options;
     this.#links = new Failover(cluster, (target, limit) => cluster.link(target, limit));
     this.#refreshLinks = new Failover(cluster, (target, limit) => cluster.link(target, limit));
-    this.#links.onFailure = (name, error) => this.#refreshLinks.avoid(name, error);
+    this.health = main?.health ?? new Health(cluster, this.#links, this.#refreshLinks);
+    this.#isMain = !main;
+    this.#links.onFailure = (name, error) => {
+      this.#refreshLinks.avoid(name, error);
+      this.#refreshLinks.follow(this.#links);
+      this.health.failed(error);
+    };
+    this.#refreshLinks.onFailure = (_, error) => this.health.failed(error);
     const probeInterval = Math.max(probeDelay(options.timeout), 50);
     let borrowed: string | undefined;
     this.login = new Login(
@@ -134,6 +145,7 @@ export class Channel {
 
   /** The connection for a request of this size. A node would close it if the request were far too large. */
   async link(deadline: Deadline, requestBytes: number): Promise<Link> {
+    this.health.start();
     const link = this.#links.current ?? (await this.#links.connect(deadline));
     const limit = link.hello.requestBytesMax;
     if (limit && requestBytes > limit) throw new RefusedError(Code.InvalidArgument, Text.tooLarge);
@@ -236,6 +248,7 @@ export class Channel {
           receive: (response) => {
             link.roundTripMilliseconds = Math.min(link.roundTripMilliseconds, performance.now() - began);
             resolve(method.response.decode(response));
+            if (this.#isMain) this.health.succeeded(link, method, payload);
           },
           fail: (error, recorded) => {
             call.recorded = recorded;
@@ -325,7 +338,6 @@ export class Channel {
   /** Asks for the members again. It reconnects if necessary, because the client may only watch or renew. */
   async #refreshMembers(): Promise<void> {
     if (!this.cluster.wasReached) return;
-    if (this.#links.current) this.#refreshLinks.current?.connection.close("the calls have a connection");
     const hello = await this.#greet(this.login.token ?? "", DISCOVERY_TIMEOUT_MILLISECONDS);
     if (hello.members.length > 1) return;
     // Either the cluster has one member, or the token has expired. MemberList needs a login, so it settles both.

@@ -69,6 +69,11 @@ export class Connection {
     return this.#waitingSince > 0 && performance.now() - this.#waitingSince >= STALL_MILLISECONDS;
   }
 
+  /** The number of calls and streams in flight. */
+  get load(): number {
+    return this.#exchanges.size;
+  }
+
   start(exchange: Exchange): void {
     if (this.#dealer.closed) return exchange.fail(this.#lost(exchange, "it was closed"), false);
     this.#exchanges.set(exchange.id, exchange);

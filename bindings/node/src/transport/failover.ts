@@ -59,6 +59,12 @@ export class Failover<T extends { connection: Connection }> {
     }
   }
 
+  /** Makes the next dial choose as that of `other` would, for example to return to a load balancer. */
+  follow(other: Failover<T>): void {
+    for (const [name, failure] of other.#failures) this.#failures.set(name, { ...failure });
+    this.#preferred = other.#preferred;
+  }
+
   readonly #tryNext = shared(async () => {
     const [name, address] = this.#choose();
     const failure = this.#failures.get(name);

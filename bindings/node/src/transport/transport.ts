@@ -30,7 +30,10 @@ export class Transport {
     const ports = new WatchPorts(cluster);
     this.calls = new Channel(cluster, options);
     this.renewals = new Channel(cluster, options, this.calls);
-    this.watches = new Failover(cluster, (target, limit) => ports.connect(target, limit));
+    this.watches = new Failover(cluster, (target, limit) => {
+      this.calls.health.ask();
+      return ports.connect(target, limit);
+    });
     this.watches.onFailure = (name, error) => {
       if (hasText(error, Text.noLeader)) for (const channel of [this.calls, this.renewals]) channel.avoid(name, error);
     };
@@ -41,6 +44,7 @@ export class Transport {
   }
 
   async #close(reason: ClosedError): Promise<void> {
+    this.calls.health.stop();
     await Promise.all([this.calls.close(reason), this.renewals.close(reason)]);
     this.#closed.abort(reason);
     await this.#dialer.released();
