@@ -44,6 +44,8 @@ final class Calls implements Connection.Handler {
     final Login login;
     /** The latest reason why calls cannot be sent, for the message of a deadline. */
     KvorumException obstacle;
+    /** Null for renewals. */
+    Health health;
 
     private final Loop loop;
     private final Options options;
@@ -161,7 +163,22 @@ final class Calls implements Connection.Handler {
         return link(true);
     }
 
-    private Link link(boolean isAwaited) {
+    /** The same without connecting. */
+    Link readyLink() {
+        return current == null || current.hello == null ? null : current;
+    }
+
+    /** Whether a request has needed a link. */
+    boolean isUsed() {
+        return lastId > 0;
+    }
+
+    long nextId() {
+        return ++lastId;
+    }
+
+    /** Like {@link #link()}. {@code isAwaited}: see {@link Link#isAwaited}. */
+    Link link(boolean isAwaited) {
         if (current == null && !backingOff && !closed) {
             Members.Member member = members.next(loop.now());
             long wait = member.notBefore - loop.now();
@@ -178,7 +195,7 @@ final class Calls implements Connection.Handler {
         if (current != null) {
             current.isAwaited |= isAwaited;
         }
-        return current == null || current.hello == null ? null : current;
+        return readyLink();
     }
 
     /** Sends the waiting calls that can be sent now. */
@@ -247,8 +264,12 @@ final class Calls implements Connection.Handler {
     public void received(Connection connection, WireRecord record) {
         Link link = links.get(connection);
         Call<?> call = link.inFlight.get(record.id());
+        if (health != null) {
+            health.received(link, record);
+        }
         if (record.id() == 0) {
-            leave(link.member); // The node is shutting down.
+            obstacle = new UnavailableException(Errors.UNAVAILABLE, link.member.address + ": the node is stopping");
+            leave(link.member);
         } else if (link.hello == null) {
             greeted(link, record);
         } else if (call == null) {
@@ -404,6 +425,9 @@ final class Calls implements Connection.Handler {
     void leave(Link link, boolean wasLost) {
         if (link == current) {
             current = null;
+            if (health != null) {
+                health.lose(link, obstacle == null ? "no response" : obstacle.getMessage());
+            }
             members.failed(link.member, link.turn, loop.now(), wasLost && link.hello != null && !link.isAdvertised());
             closeIfDrained(link);
         }

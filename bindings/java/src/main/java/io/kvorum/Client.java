@@ -31,6 +31,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.Stream;
 
@@ -78,6 +79,26 @@ public final class Client implements AutoCloseable {
 
     public Client namespace(String prefix) {
         return namespace(Arguments.utf8("prefix", prefix));
+    }
+
+    /**
+     * Whether a member with a quorum serves this client. It turns false within about 5 s of an outage, also if the
+     * client is idle, and true again by itself. It never waits. An unused client begins to connect.
+     */
+    public boolean isConnected() {
+        return core.health.ask().isConnected();
+    }
+
+    /**
+     * Calls the listener for each change of {@link #isConnected} until the client is closed, on a callback thread. It
+     * gets true and false in turn, and first true: at once, if the client is connected. Its exceptions are logged. An
+     * unused client begins to connect.
+     *
+     * @return what removes the listener
+     */
+    public Runnable onConnectionChange(Consumer<Boolean> listener) {
+        Objects.requireNonNull(listener, "listener");
+        return core.health.ask().listen(listener);
     }
 
     /** Reads one key. */

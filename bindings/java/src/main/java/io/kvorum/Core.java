@@ -19,6 +19,7 @@ final class Core {
     /** Renewals have their own connection, so that they never wait for a large request or response. */
     final Calls renewals;
     final Watches watches;
+    final Health health;
     /** The entry that uses a key. Contenders that share a lease would have the same key, so they take turns. */
     final Map<ByteString, QueueEntry> entries = new HashMap<>();
     final Waits waits = new Waits();
@@ -33,6 +34,8 @@ final class Core {
         calls = new Calls(loop, options, members, login, this::refused);
         renewals = new Calls(loop, options, members, login, reason -> { });
         watches = new Watches(loop, calls, options.curve());
+        health = new Health(loop, calls, options);
+        calls.health = health;
         every(PROGRESS_NANOS, watches::requestProgress);
         every(DISCOVERY_NANOS, calls::refreshMembers);
         loop.launch(this::send, this::abort);
@@ -49,6 +52,10 @@ final class Core {
         renewals.send();
         watches.send();
         calls.send();
+        if (calls.isUsed() || renewals.isUsed()) {
+            health.start();
+        }
+        health.send();
     }
 
     private void refused(KvorumException reason) {
@@ -66,6 +73,7 @@ final class Core {
     }
 
     private void abort() {
+        health.state.close();
         calls.abort();
         renewals.abort();
         watches.abort();
@@ -76,6 +84,7 @@ final class Core {
 
     /** Gives unfinished writes a second, frees the session, and waits for the I/O thread. */
     void close() {
+        health.state.close();
         loop.execute(() -> {
             if (closing) {
                 return;

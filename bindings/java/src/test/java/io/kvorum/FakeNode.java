@@ -81,6 +81,9 @@ final class FakeNode implements AutoCloseable {
             if (record.kind() == WireRecord.SESSION) {
                 session = StandardCharsets.UTF_8.decode(record.payload()).toString();
                 acknowledged = record.id();
+            } else if (record.method() == Method.AUTH_STATUS.number && record.status() == 0) {
+                // A check of the connection state, which can come at any time.
+                respond(new Request(peer, record, session, acknowledged), WireRecord.REPLY, 0, NOTHING);
             } else {
                 requests.add(new Request(peer, record, session, acknowledged));
             }
