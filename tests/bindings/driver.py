@@ -114,6 +114,10 @@ class Driver:
             self._reader.join()
         assert code == 0, self._broken
 
+    def logged(self) -> list[str]:
+        """The lines of the driver's standard error so far."""
+        return self._log.read_text(errors="replace").splitlines()
+
     def new_name(self) -> str:
         return f"n{next(self._ids)}"
 

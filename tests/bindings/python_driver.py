@@ -164,7 +164,7 @@ class Commands:
             raise {"raise": RuntimeError, "fatal": Fatal}[listener]("the listener fails")
 
     async def run(self, command: Json) -> None:
-        if command["op"] in ("lease", "watch", "lock", "try_lock", "campaign", "observe", "view"):
+        if command["op"] in ("lease", "watch", "lock", "try_lock", "campaign", "observe", "view", "on_connection"):
             self._handles[command["handle"]] = command["client"]
         try:
             result = await getattr(self, f"do_{command['op']}")(self.clients.get(command.get("client", "")), command)
@@ -199,6 +199,17 @@ class Commands:
     async def do_cancel(self, _: None, command: Json) -> None:
         if task := self.running.get(command["target"]):
             task.cancel()
+
+    async def do_connected(self, client: Any, _: Json) -> Json:
+        return {"connected": client.is_connected}
+
+    async def do_on_connection(self, client: Any, command: Json) -> None:
+        remove = client.on_connection_change(lambda connected: self.notify(command, {"connected": connected}))
+
+        async def end() -> None:
+            remove()
+
+        self._enders[command["handle"]] = end
 
     # ---- keys
 

@@ -245,6 +245,19 @@ async function execute(command: Command, controller: AbortController): Promise<o
       }
       return;
     }
+    case "connected":
+      return { connected: client.isConnected };
+    case "on_connection": {
+      const remove = client.onConnectionChange((connected) => {
+        notify(handle, { connected });
+        return misbehave(command, signal);
+      });
+      handles.set(handle, () => {
+        remove();
+        controller.abort();
+      });
+      return;
+    }
     case "held":
       return { held: !lookUp(locks, handle).signal.aborted };
     case "lock":

@@ -49,6 +49,7 @@ public final class Driver {
     /** What a listener that blocks waits for, by the name of its handle or client. */
     private final Map<String, CompletableFuture<Void>> endings = new ConcurrentHashMap<>();
     private final Map<String, AutoCloseable> handles = new ConcurrentHashMap<>();
+    private final Map<String, Runnable> removers = new ConcurrentHashMap<>();
     private final Set<String> ended = new HashSet<>();
     private final Map<Long, CompletableFuture<?>> running = new ConcurrentHashMap<>();
     private final ExecutorService threads = Executors.newCachedThreadPool();
@@ -175,6 +176,9 @@ public final class Driver {
                     : client.tryLock(command.bytes("name"), command.ttl()),
                     lock -> lock.map(held -> hold(handle, held)).orElseGet(Results::object));
             case "abandon" -> empty(CompletableFuture.runAsync(() -> abandon(command, untimed), threads));
+            case "connected" -> of(CompletableFuture.completedFuture(client.isConnected()),
+                    connected -> Results.object("connected", connected));
+            case "on_connection" -> onConnection(command, client);
             case "held" -> of(CompletableFuture.completedFuture(((Lock) handles.get(handle)).isHeld()),
                     held -> Results.object("held", held));
             case "campaign" -> holding(handle, campaign(command, untimed.election(command.bytes("name"))));
@@ -196,6 +200,16 @@ public final class Driver {
             case "end" -> empty(end(handle));
             default -> throw command.unknown("op");
         };
+    }
+
+    private Started onConnection(Fields command, Client client) {
+        String handle = command.text("handle");
+        Runnable remove = client.onConnectionChange(connected -> {
+            notice(handle, "connected", connected);
+            misbehave(command);
+        });
+        removers.put(handle, remove);
+        return empty(CompletableFuture.completedFuture(null));
     }
 
     private Lease lease(Fields command) {
@@ -287,6 +301,10 @@ public final class Driver {
     private synchronized CompletableFuture<Void> end(String handle) {
         ended.add(handle);
         ending(handle).complete(null);
+        if (removers.containsKey(handle)) {
+            removers.remove(handle).run();
+            return CompletableFuture.completedFuture(null);
+        }
         AutoCloseable open = handles.get(handle);
         if (open instanceof Watch watch) {
             watch.close();
