@@ -39,6 +39,8 @@ class BaseClient(ABC):
         password: str | None = None,
         curve_server_key: str | os.PathLike[str] | None = None,
         curve_client_key: str | os.PathLike[str] | None = None,
+        curve_server_key_data: str | bytes | None = None,
+        curve_client_key_data: str | bytes | None = None,
         exactly_once: bool = True,
         host: str | None = None,
         ca_cert: str | os.PathLike[str] | None = None,
@@ -46,7 +48,8 @@ class BaseClient(ABC):
         cert_cert: str | os.PathLike[str] | None = None,
         grpc_options: object = None,
     ) -> None:
-        rule = rule_of(ca_cert, cert_cert, cert_key, grpc_options, has_curve=bool(curve_server_key))
+        has_curve = bool(curve_server_key or curve_server_key_data)
+        rule = rule_of(ca_cert, cert_cert, cert_key, grpc_options, has_curve=has_curve)
         self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
         """The default timeout of a call, in seconds."""
         listed = endpoints_of(endpoints, host, port, rule)
@@ -62,7 +65,9 @@ class BaseClient(ABC):
                 exactly_once=exactly_once,
             )
 
-        self._keys = Keyring.of_arguments(curve_server_key, curve_client_key)
+        self._keys = Keyring.of_arguments(
+            curve_server_key, curve_client_key, curve_server_key_data, curve_client_key_data
+        )
         self._new_channel = new_channel
         self._channel = new_channel()
         self._connection_state = ConnectionState()
