@@ -84,9 +84,9 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
         kvorum.no_such  # noqa: B018
 
 
-@pytest.mark.parametrize("client", [kvorum.Client, kvorum.aio.Client])
-def test_help_shows_what_a_method_returns(client: type) -> None:
+@pytest.mark.parametrize(("client", "returns"), [(kvorum.Client, "{}"), (kvorum.aio.Client, "Coroutine[Any, Any, {}]")])
+def test_help_shows_what_a_method_returns(client: type, returns: str) -> None:
     shown = inspect.signature(client.get_prefix)  # type: ignore[attr-defined]
     assert list(shown.parameters) == ["self", "prefix", "options"]
-    assert shown.return_annotation == "list[tuple[bytes, KVMetadata]]"
+    assert shown.return_annotation == returns.format("list[tuple[bytes, KVMetadata]]")
     assert "every key that starts with `prefix`" in client.get_prefix.__doc__  # type: ignore[attr-defined]
