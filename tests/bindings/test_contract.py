@@ -22,6 +22,7 @@ from tests.bindings.faults import isolated, member
 from tests.bindings.locks import PUT, LosingRelay, await_queue, is_held
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.restores import backup_of, restore
 from tests.timing import HANG_SECONDS, slowness
 
 TTL, LONG_TTL = 3, 600
@@ -213,9 +214,19 @@ def test_c8_an_abandoned_wait_does_not_keep_the_lock(each_language, witness):
 
 @pytest.mark.parametrize("token", ["the same cluster ID", "another cluster ID"])
 def test_c9_a_watch_fails_after_a_restore(route, each_language, tmp_path, token):
-    """A new cluster has the same ID or another one, and a lower revision: like one that is restored without a bump."""
+    """The new cluster has the same ID or another one, and a lower revision. For etcd, a wipe stands for a restore."""
     with route.cluster(tmp_path, nodes=1) as cluster:
         watches = []
+        has_other_id = token.startswith("another")
+        backup = None if has_other_id or route.is_etcd else backup_of(cluster)
+
+        def replace():
+            if backup:
+                restore(cluster, backup)
+            else:
+                cluster.destroy(0)
+                shutil.rmtree(cluster.data_dir(0))
+                cluster.start(0, settings={"initial-cluster-token": "new"} if has_other_id else {})
 
         def case(client, relay, name):
             watch = client.create("watch", key=name)
@@ -225,9 +236,7 @@ def test_c9_a_watch_fails_after_a_restore(route, each_language, tmp_path, token)
             watches.append(watch)
             if watch is watches[0]:
                 eventually(lambda: len(watches) == len(route.languages))
-                cluster.destroy(0)
-                shutil.rmtree(cluster.data_dir(0))
-                cluster.start(0, settings={"initial-cluster-token": "new"} if token.startswith("another") else {})
+                replace()
             assert watch.notice("error")["text"]
 
         each_language(case, target=cluster.endpoint(0))

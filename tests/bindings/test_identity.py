@@ -13,6 +13,7 @@ from tests.bindings.driver import Handle
 from tests.releases import trees
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.restores import backup_of, restore
 from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.routes("native")
@@ -230,11 +231,7 @@ def test_c41_clients_follow_a_survivor_that_they_have_discovered(route, connect,
 def test_c41_clients_follow_a_restore(route, connect, tmp_path):
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
         clients, _ = connected(connect, route, [cluster.endpoint(0)])
-        with admin(cluster.endpoint(0)) as client, open(tmp_path / "backup", "wb") as file:
-            client.snapshot(file)
-        cluster.destroy(0)
-        shutil.rmtree(cluster.data_dir(0))
-        cluster.start(0, settings={"initial-backup": str(tmp_path / "backup")})
+        restore(cluster, backup_of(cluster))
         for client in clients:
             assert client("get", key=b"k")["pairs"][0]["value"] == b"own"
 

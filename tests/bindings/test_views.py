@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 import time
 
 import pytest
@@ -15,6 +14,7 @@ from tests.bindings.faults import isolated, member
 from tests.bindings.views import ask, await_current, await_stale, changes, contents, is_current, reaches
 from tests.support.relay import Relay
 from tests.system.harness.cluster import eventually
+from tests.system.harness.restores import backup_of, restore
 from tests.timing import HANG_SECONDS, upper_bound
 
 
@@ -208,17 +208,15 @@ def test_a_view_loads_a_prefix_of_many_parts(route, connect, cluster, prefix):
 @pytest.mark.soak
 @pytest.mark.routes("native")
 def test_a_view_reloads_after_a_restore(route, views_at, connect, tmp_path):
-    """The new cluster has the same ID and a lower revision, like one that is restored without a bump."""
+    """The restore has no bump, so the revision goes back."""
     with route.cluster(tmp_path, nodes=1) as cluster, Relay(cluster.endpoint(0)) as relay:
+        backup = backup_of(cluster)
         with connect("python", cluster.endpoints) as writer:
             for key in [b"same", b"other", *[b"lost"] * 10]:
                 put(writer, b"p/" + key)
         views = views_at(relay.address, b"p/")
         with relay.outage():
-            cluster.destroy(0)
-            shutil.rmtree(cluster.data_dir(0))
-            cluster.start(0)
-            cluster.await_ready()
+            restore(cluster, backup)
             writer = connect("python", cluster.endpoints)
             put(writer, b"p/same")
             put(writer, b"p/other", b"restored")

@@ -21,6 +21,7 @@ from kvorum.recipes import aio as aio_recipes
 from tests.conftest import environment
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.restores import backup_of, restore
 from tests.timing import HANG_SECONDS, upper_bound
 
 TTL = 600
@@ -87,16 +88,12 @@ def test_a_view_reports_its_callbacks_exception_and_goes_on(cluster, awaited, mo
 
 
 def test_views_and_instances_repair_themselves_after_a_restore_and_raise_in_another_cluster(tmp_path, awaited):
-    def replace(**settings):
-        cluster.destroy(0)
-        shutil.rmtree(cluster.data_dir(0))
-        cluster.start(0, settings=settings)
-
     with (
         Cluster(tmp_path, nodes=1) as cluster,
         both_clients(awaited, cluster.endpoints, timeout=HANG_SECONDS) as clients,
     ):
         client = clients[0]
+        backup = backup_of(cluster)
         views = both_views(awaited, clients, "services/s/")
         for _ in range(30):  # a watch notices a restore only if the new cluster's revision is below its own
             client.put("services/s/k", "before")
@@ -108,14 +105,16 @@ def test_views_and_instances_repair_themselves_after_a_restore_and_raise_in_anot
         watchers = len(views) + 3  # the instances and the lock start theirs after a delay
         eventually(lambda: cluster.metric(0, "etcd_debugging_mvcc_watcher_total") >= watchers)
 
-        replace()
+        restore(cluster, backup)
         with kvorum.client(cluster.endpoints) as new:
             new.put("services/s/k", "after")
         eventually(lambda: all(dict(view) == {b"k": b"after", b"sync": b"", b"asyncio": b""} for view in views))
         assert not views[0].wait(revision, 0)
         assert hold.wait_lost(HANG_SECONDS)
 
-        replace(**{"initial-cluster-token": "another"})
+        cluster.destroy(0)
+        shutil.rmtree(cluster.data_dir(0))
+        cluster.start(0, settings={"initial-cluster-token": "another"})
         for wait in (lambda: views[0].wait(revision, HANG_SECONDS), lambda: awaited(views[1].wait(revision))):
             with pytest.raises(errors.Refused, match="belongs to"):
                 wait()

@@ -1,7 +1,6 @@
 """The console loses no input, and shows nothing that has ceased to be true."""
 
 import os
-import shutil
 import subprocess
 import sys
 from unittest.mock import Mock
@@ -15,6 +14,7 @@ from kvorum.ctl.console import listing
 from ops import browser
 from tests.system.console.pages import click, shows
 from tests.system.harness.cluster import Cluster
+from tests.system.harness.restores import backup_of, restore
 
 pytestmark = pytest.mark.soak
 
@@ -79,10 +79,9 @@ def test_a_lock_is_found_among_more_leases_than_are_listed(page, request, source
 def test_an_open_page_shows_another_value_of_the_same_revision(page, tmp_path):
     with Cluster(tmp_path, nodes=1) as cluster, browser.console(cluster.endpoints[0], "--command-timeout=30s") as url:
         revisions = set()
-        for value in "before-the-wipe", "after-the-wipe":
-            cluster.destroy(0)
-            shutil.rmtree(cluster.data_dir(0))
-            cluster.start(0)
+        backup = backup_of(cluster)
+        for value in "first-restore", "second-restore":
+            restore(cluster, backup)
             with kvorum.client(cluster.endpoints, timeout=60) as client:
                 revisions.add(client.put("db", value).header.revision)
             for path in "keys", "key?key=db":
