@@ -24,6 +24,7 @@ _OTHER_CLUSTER = (
     "kvorum: the node belongs to another cluster with the same ID. If the cluster was created anew on purpose, restart"
     " this program or create a new client"
 )
+_TWIN = "kvorum: the advertised address leads to another cluster with the same ID"
 _NOT_BEGUN = "kvorum: the node cannot show yet that it belongs to this client's cluster"
 _UNPROVEN = "kvorum: the node may belong to another cluster, because this client's is behind a forwarded port"
 
@@ -36,6 +37,9 @@ class Timelines:
 
     def __init__(self, listed: Iterable[str]) -> None:
         self._listed = set(listed)
+        self.advertisers: list[Timelines] = []
+        """For a command's client of one advertised address: what the clients of the user's endpoints know."""
+        self._cluster_id = 0
         self._ids: set[int] = set()  # the first timeline, and one for each restore
         self._instance_id = ""  # of the node that was admitted last
         self._is_local = False  # a member was reached at its own port on this machine
@@ -54,6 +58,7 @@ class Timelines:
         is_listed = endpoint in self._listed or isinstance(endpoint, ClientUrl)  # no URL is ever discovered
         is_same_instance = bool(hello.instance_id) and hello.instance_id == self._instance_id
         if hello.timeline.id not in self._ids and not is_same_instance:
+            self._require_no_twin(hello)
             self._require_no_doubt(hello, address, is_listed=is_listed)
         if is_listed:
             self._listed.add(address)  # watches and renewals dial it directly
@@ -63,10 +68,21 @@ class Timelines:
     def learn(self, hello: pb.HelloResponse, address: str) -> None:
         """Learn from any response of the admitted node at `address`."""
         if hello.timeline.id:
+            self._cluster_id = hello.header.cluster_id
             self._ids.add(hello.timeline.id)
         own = [member.native for member in hello.members if member.member_id == hello.header.member_id]
         if is_local(address) and any(native and not is_forwarded(address, native) for native in own):
             self._is_local = True
+
+    def _require_no_twin(self, hello: pb.HelloResponse) -> None:
+        """Raise Refused if the node has the advertisers' cluster ID, but shows that it belongs to another cluster.
+
+        Any other node is left to the command, which reports what it finds there.
+        """
+        timeline = hello.timeline
+        known = [each._ids for each in self.advertisers if each._cluster_id == hello.header.cluster_id and each._ids]
+        if known and timeline.id and not timeline.restored and not any(timeline.id in ids for ids in known):
+            raise errors.Refused(_TWIN, errors.Code.FAILED_PRECONDITION)
 
     def _require_no_doubt(self, hello: pb.HelloResponse, address: str, *, is_listed: bool) -> None:
         """Raise the error for a node that has given no proof, unless it can be used all the same."""
