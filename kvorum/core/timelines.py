@@ -20,10 +20,8 @@ from kvorum.core.endpoints import is_forwarded, is_local
 
 REPEAT_SECONDS = 0.25
 """How soon Hello is repeated at a node whose timeline has not begun."""
-_OTHER_CLUSTER = (
-    "kvorum: the node belongs to another cluster with the same ID. If the cluster was created anew on purpose, restart"
-    " this program or create a new client"
-)
+_OTHER_CLUSTER = "kvorum: the node belongs to another cluster with the same ID"
+_REMEDY = "If the cluster was created anew on purpose, restart this program or create a new client"
 _TWIN = "kvorum: the advertised address leads to another cluster with the same ID"
 _NOT_BEGUN = "kvorum: the node cannot show yet that it belongs to this client's cluster"
 _UNPROVEN = "kvorum: the node may belong to another cluster, because this client's is behind a forwarded port"
@@ -90,7 +88,7 @@ class Timelines:
             if not hello.timeline.id:
                 raise errors.Unavailable(_NOT_BEGUN)
             if is_listed:
-                raise errors.Refused(_OTHER_CLUSTER, errors.Code.FAILED_PRECONDITION)
+                raise errors.Refused(f"{_OTHER_CLUSTER}. {_REMEDY}", errors.Code.FAILED_PRECONDITION)
             raise errors.Unavailable(_OTHER_CLUSTER)
         if not is_listed and is_local(address) and not self._is_local:
             raise errors.Unavailable(_UNPROVEN)

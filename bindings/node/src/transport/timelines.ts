@@ -3,9 +3,8 @@ import { Code, RefusedError, UnavailableError } from "../errors";
 import type * as pb from "../generated/etcd";
 import { type Address, formatAddress, isLoopback, parseAddress } from "./addresses";
 
-const OTHER_CLUSTER =
-  "belongs to another cluster with the same ID. If the cluster was created anew on purpose, restart this program or " +
-  "create a new client";
+const OTHER_CLUSTER = "belongs to another cluster with the same ID";
+const REMEDY = "If the cluster was created anew on purpose, restart this program or create a new client";
 const NOT_BEGUN = "cannot show yet that it belongs to this client's cluster";
 const UNPROVEN = "may belong to another cluster, because this client's is behind a forwarded port";
 
@@ -41,7 +40,7 @@ export class Timelines {
     const isListed = this.#listed.has(name);
     if (this.#ids.size > 0 && timeline && !timeline.restored) {
       if (!timeline.id) throw new UnavailableError(Code.Unavailable, `${name} ${NOT_BEGUN}`);
-      if (isListed) throw new RefusedError(Code.FailedPrecondition, `${name} ${OTHER_CLUSTER}`);
+      if (isListed) throw new RefusedError(Code.FailedPrecondition, `${name} ${OTHER_CLUSTER}. ${REMEDY}`);
       throw new UnavailableError(Code.Unavailable, `${name} ${OTHER_CLUSTER}`);
     }
     if (!isListed && isLoopback(source.host) && !this.#isLocal)

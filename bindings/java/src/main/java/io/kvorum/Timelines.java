@@ -11,8 +11,9 @@ import java.util.Set;
 final class Timelines {
     /** How soon Hello is repeated at a node whose timeline has not begun. */
     static final long REPEAT_NANOS = 250 * Loop.MILLISECOND;
-    private static final String OTHER_CLUSTER = "the node belongs to another cluster with the same ID. If the cluster"
-            + " was created anew on purpose, restart this program or create a new client";
+    private static final String OTHER_CLUSTER = "the node belongs to another cluster with the same ID";
+    private static final String REMEDY =
+            "If the cluster was created anew on purpose, restart this program or create a new client";
     private static final String NOT_BEGUN = "the node cannot show yet that it belongs to this client's cluster";
     private static final String UNPROVEN =
             "the node may belong to another cluster, because this client's is behind a forwarded port";
@@ -43,7 +44,8 @@ final class Timelines {
         boolean isListed = listed.contains(source);
         if (!ids.isEmpty() && hello.hasTimeline() && !timeline.getRestored()) {
             if (isListed && timeline.getId() != 0) {
-                return Optional.of(new RefusedException(Errors.FAILED_PRECONDITION, source + ": " + OTHER_CLUSTER));
+                String text = source + ": " + OTHER_CLUSTER + ". " + REMEDY;
+                return Optional.of(new RefusedException(Errors.FAILED_PRECONDITION, text));
             }
             return unavailable(source, timeline.getId() == 0 ? NOT_BEGUN : OTHER_CLUSTER);
         }
