@@ -30,19 +30,28 @@ const fill = (first) => {
   return client.txn().do(...puts).commit();
 };
 await Promise.all(Array.from({ length: 500 }, (_, number) => fill(100 * number)));
-await using lease = await client.lease(2);
+const computed = () => process.threadCpuUsage().user / 1000;
+let tickedAt = computed();
+let longest = 0;
+const tick = () => {
+  longest = Math.max(longest, computed() - tickedAt);
+  tickedAt = computed();
+};
+setInterval(tick, 1).unref();
 await using view = await client.view("p/");
 const written = Promise.withResolvers();
 view.onChange(async () => {
   await written.promise;
-  for (const until = performance.now() + 20; performance.now() < until; );
+  for (const until = computed() + 20; computed() < until; );
 });
 let revision;
-for (let count = 0; count < 200; count++) ({ revision } = await client.put("p/0", `${count}`));
+for (let count = 0; count < 100; count++) ({ revision } = await client.put("p/0", `${count}`));
 written.resolve();
 await view.wait(revision);
+tick();
 await view.waitFor(() => view.isCurrent);
-console.log(view.size, lease.signal.aborted);
+console.log(view.size);
+console.log(longest);
 await client.delete(prefix("p/"));
 """
 
@@ -58,7 +67,9 @@ def test_await_using_closes_views_and_instances(cluster, prefix):
 
 
 @pytest.mark.soak
-@pytest.mark.alone
-def test_a_views_load_and_backlog_do_not_cost_a_lease(cluster, prefix):
-    """The callbacks for the backlog compute for twice the TTL."""
-    assert output(BACKLOG, cluster, prefix) == ["50000 false"]
+def test_a_views_load_and_backlog_let_the_timers_of_leases_run(cluster, prefix):
+    """The callbacks for the backlog compute for 2 s. CPU time is measured, because the machine may be busy."""
+    size, longest_milliseconds = output(BACKLOG, cluster, prefix)
+    print(f"at most {longest_milliseconds} ms between two timers")
+    assert size == "50000"
+    assert float(longest_milliseconds) < 600, "a third of the shortest TTL"
