@@ -77,6 +77,8 @@ class Client(BaseClient, RequestMethods, WatchMethods, BrowseMethods):
         cluster's public key (`NAME.key`) and of the client's secret key (`NAME.key_secret`). The files are read again
         for each connection, so keys can be rotated while the client runs. Without them, the client uses the node key of
         a local node that requires it (docs/operate/security.md).
+      curve_server_key_data, curve_client_key_data: in place of either path, the file's content as text or bytes, or
+        the bare key in Z85: the cluster's public key, or the client's secret one.
       exactly_once: False sends each write once, without a session, so a lost connection makes it Ambiguous. Over
         gRPC, that is always so.
       ca_cert, cert_key, cert_cert: the paths of the PEM files for TLS: the CAs that the server's certificate must
@@ -85,7 +87,7 @@ class Client(BaseClient, RequestMethods, WatchMethods, BrowseMethods):
       grpc_options: python-etcd3's option. It has no effect.
     Raises:
       ValueError: an endpoint has another form or cannot use the given certificates or keys, a timeout is not
-        positive, only one of `user` and `password` is given, a path is empty, a CURVE key file is invalid, or a TLS
+        positive, only one of `user` and `password` is given, a path is empty, a CURVE key is invalid, or a TLS
         file is unusable.
       OSError: a CURVE key file cannot be read.
     """

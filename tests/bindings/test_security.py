@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from zmq.auth import load_certificate
 
 import kvorum
 from kvorum import errors, txn
@@ -26,6 +27,8 @@ from tests.timing import slowness
 
 TOKEN_SECONDS = 2
 ADA = {"user": "ada", "password": "pässword"}
+Z85_PATH = "/etc/kvorum/production/keys/cluster1.key"
+"""A path that is also 32 bytes in Z85."""
 
 
 @pytest.fixture(scope="package")
@@ -266,6 +269,62 @@ def test_one_file_can_hold_both_keys(connect: Connect, encrypted: CurveCluster, 
     """As the node key does."""
     keys = dict.fromkeys(("curve_server_key", "curve_client_key"), f"{encrypted.server}_secret")
     assert connect(language, encrypted.endpoints, **keys)("put", key=b"k", value=b"")["revision"] > 1
+
+
+def key_forms(path: Path) -> Iterator[str]:
+    """The ways in which the key of this file can arrive."""
+    content = path.read_text()
+    public, secret = load_certificate(path)
+    bare = (secret or public).decode()
+    yield from (content, "\ufeff\n " + content.replace("\n", " \r\n"), bare, f" {bare}\r\n")
+
+
+@pytest.mark.routes("native")
+def test_keys_can_be_given_as_text_or_bytes(connect: Connect, encrypted: CurveCluster, language: str) -> None:
+    """The client of a watch or lease has further connections, which need the keys too."""
+    pairs = zip(key_forms(encrypted.server), key_forms(encrypted.keys / "client.key_secret"), strict=True)
+    for number, (server, own) in enumerate(pairs):
+        keys = {"curve_server_key_data": server, "curve_client_key_data": own}
+        for as_bytes in False, True:
+            with connect(language, encrypted.endpoints, curve_bytes=as_bytes, **keys) as client:
+                assert client("put", key=b"k", value=b"")["revision"] > 1
+                if as_bytes and not number:
+                    assert client.create("watch", key=b"k", revision=1).events(1)
+                    client.create("lock", name=b"key-data", ttl=60).end()
+
+
+@pytest.mark.routes("native")
+def test_a_bad_key_is_refused_at_once_and_not_repeated(
+    connect: Connect, encrypted: CurveCluster, language: str
+) -> None:
+    path = encrypted.keys / "client.key_secret"
+    content = path.read_text()
+    public, secret = (key.decode() for key in load_certificate(path) if key)
+    other = load_certificate(encrypted.server)[0].decode()
+    causes = {
+        " \r\n": "is empty",
+        secret[:-1]: "nor a key of 40 Z85 characters",
+        secret[:-1] + "é": "nor a key of 40 Z85 characters",
+        secret[:-5] + "#####": "nor a key of 40 Z85 characters",
+        str(path): "For a path, use",
+        Z85_PATH: "For a path, use",
+        path.with_suffix(".key").read_text(): "has no secret key",
+        content.replace("public-key", "# public-key"): "it has no public key",
+        content.replace(secret, secret[:-1]): "a key is not 40 characters of Z85",
+        content.replace(public, other): "its two keys do not belong together",
+    }
+    given = [
+        ({"curve_server_key_data": other, "curve_client_key_data": data}, cause) for data, cause in causes.items()
+    ] + [
+        ({"curve_server_key": str(encrypted.server), "curve_client_key": data}, "not the key itself, for which")
+        for data in (secret, content)
+    ]
+    for keys, cause in given:
+        with pytest.raises(Failed) as raised:
+            connect(language, encrypted.endpoints, **keys)
+        assert raised.value.kind == "other"
+        assert cause in raised.value.text
+        assert not any(secret[at : at + 8] in raised.value.text for at in range(0, 40, 8))
 
 
 @pytest.mark.soak

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 from zmq.auth import create_certificates, load_certificate
@@ -62,3 +63,33 @@ def test_kvorumctl_creates_clients_while_a_file_is_replaced(tmp_path: Path) -> N
     assert keys() == first == Curve.of(old[1], old[1])
     Path(new[0]).rename(old[0])
     assert keys() == Curve.of(new[1], old[1])
+
+
+@pytest.mark.parametrize("from_file", ["curve_server_key", "curve_client_key"])
+def test_a_file_is_read_again_while_the_other_key_is_from_memory(tmp_path: Path, from_file: str) -> None:
+    old, new = (Path(create_certificates(tmp_path, name)[1]) for name in ("old", "new"))
+    arguments: dict[str, Any] = {"curve_server_key_data": old.read_text(), "curve_client_key_data": old.read_bytes()}
+    arguments |= {from_file: old, f"{from_file}_data": None}
+    before = Curve.of(old, old)
+    after = Curve.of(new, old) if from_file == "curve_server_key" else Curve.of(old, new)
+    with kvorum.client("127.0.0.1:1", **arguments) as client:
+        assert client._keys.reread() == before
+        new.rename(old)
+        assert client._keys.reread() == after
+
+
+def test_keys_from_memory_are_not_shown_and_never_turn_encryption_off(tmp_path: Path) -> None:
+    path = Path(create_certificates(tmp_path, "app")[1])
+    public, secret = load_certificate(path)
+    keys: dict[str, Any] = {"curve_server_key_data": public, "curve_client_key_data": secret}
+    with kvorum.client("127.0.0.1:1", **keys) as client:
+        assert client._keys.given == (public, public, secret)
+        assert repr(secret) not in f"{client!r} {vars(client)} {vars(client._keys)}"
+    with pytest.raises(ValueError, match="gRPC, which has no CURVE"):
+        kvorum.client("https://127.0.0.1:1", **keys)
+    with pytest.raises(ValueError, match="not both"):
+        kvorum.client("127.0.0.1:1", curve_client_key=path, **keys)
+    with pytest.raises(ValueError, match="needs two keys"):
+        kvorum.client("127.0.0.1:1", curve_client_key_data=secret)
+    with pytest.raises(TypeError, match=r"For a path, use curve_client_key$"):
+        kvorum.client("127.0.0.1:1", **keys | {"curve_client_key_data": path})
