@@ -29,7 +29,12 @@ from kvorum.errors import Unreachable
 
 
 async def run[T](
-    client: AsyncClient, steps: Steps[T], undo: Callable[[], None] | None = None, *, shielded: bool = False
+    client: AsyncClient,
+    steps: Steps[T],
+    undo: Callable[[], None] | None = None,
+    *,
+    shielded: bool = False,
+    patient: bool = False,
 ) -> T:
     """Run a recipe in this task, and return its result. Before any exception is raised, `undo` is called.
 
@@ -37,22 +42,22 @@ async def run[T](
 
     Args:
       shielded: a cancellation does not stop the recipe, for recipes that only clean up.
+      patient: a cancelled task waits for each shielded step until its timeout, for a cleanup that nobody else finishes.
     """
     try:
-        return await _run(client, steps, shielded)
+        return await _run(client, steps, shielded, Cancellation(patient=patient))
     except BaseException:
         if undo is not None:
             undo()
         raise
 
 
-async def _run[T](client: AsyncClient, steps: Steps[T], shielded: bool) -> T:
+async def _run[T](client: AsyncClient, steps: Steps[T], shielded: bool, cancellation: Cancellation) -> T:
     """Perform each step that the recipe yields, send it the result or the error, and return the recipe's result.
 
     A cancellation is recorded, thrown into the recipe as the module's docstring describes, and raised to the caller
     when the recipe has ended.
     """
-    cancellation = Cancellation()
     resume: Callable[[Any], Step] = steps.send
     outcome: Any = None
     deadline = Deadline()

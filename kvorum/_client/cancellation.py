@@ -16,14 +16,18 @@ CANCEL_SECONDS = 1.0
 
 
 class Cancellation:
-    """Remembers the cancellation of the current task, which must raise `error` when it has cleaned up."""
+    """Remembers the cancellation of the current task, which must raise `error` when it has cleaned up.
 
-    def __init__(self) -> None:
+    If it is `patient`, the cleanup has no time limit.
+    """
+
+    def __init__(self, *, patient: bool = False) -> None:
+        self._patient = patient
         self.error: asyncio.CancelledError | None = None
         self._deadline = math.inf
 
     def record(self, error: asyncio.CancelledError) -> None:
-        if self.error is None:
+        if self.error is None and not self._patient:
             self._deadline = asyncio.get_running_loop().time() + CANCEL_SECONDS
         # anyio catches the cancellations that have its message, so those must not replace one of Task.cancel().
         if self.error is None or not error.args:

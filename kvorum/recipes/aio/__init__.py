@@ -169,8 +169,9 @@ class Barrier(BaseBarrier):
         return await self._client.call(self._hold(lease))
 
     async def release(self) -> None:
-        """Open the barrier: all waiting processes continue."""
-        await run(self._client, self._release(), shielded=True)
+        """Open the barrier: all waiting processes continue. A cancellation waits for that, or for the timeout."""
+        # The key may have no lease, and a release in the background could open the next hold.
+        await run(self._client, self._release(), shielded=True, patient=True)
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Wait until the barrier is open. False after `timeout` seconds."""

@@ -430,3 +430,20 @@ def test_repeated_cancellations_do_not_prolong_a_cleanup_in_an_outage(network, m
         with contextlib.suppress(errors.LeaseNotFound):
             network.apply(cleanup.request)
     assert network.values() == []
+
+
+def test_a_cancelled_release_opens_the_barrier_after_an_outage(network, monkeypatch):
+    monkeypatch.setattr("kvorum._client.cancellation.CANCEL_SECONDS", 0)
+
+    async def call(request):
+        await asyncio.sleep(0.001)
+        return network.call(request)
+
+    async def main():
+        task = asyncio.create_task(aio.Barrier(SimpleNamespace(timeout=network.timeout, call=call), "r").release())
+        await asyncio.sleep(0)
+        await cancel_at_every_turn(task)
+
+    assert recipes.Barrier(network, "r").hold()
+    done(main())
+    assert network.values() == []
