@@ -40,7 +40,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum._client.interfaces import Keeper, KeptLease
 from kvorum._client.keeper import revocation
-from kvorum._client.steps import PAUSE_SECONDS, Grant, Pause, Steps, WatchOnce, is_outage
+from kvorum._client.steps import PAUSE_SECONDS, CallDeadline, Grant, Pause, Steps, WatchOnce, is_outage
 from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.lease import Cleanup, LeaseHandle
@@ -263,6 +263,7 @@ class QueueEntry:
                     sort_order="descend",
                     sort_target="create",
                     max_create_revision=self.revision - 1,
+                    timeout=(yield from self._waiting_timeout()),
                 )
                 if not ahead.kvs:
                     return (yield from self.confirm())
@@ -277,6 +278,14 @@ class QueueEntry:
                     raise
                 yield Pause(PAUSE_SECONDS)
         raise EntryLost(f"the lease of {self.key!r} ended while waiting")
+
+    def _waiting_timeout(self) -> Steps[float]:
+        """The client's timeout, or the time that the lease has left if that is less, so that its end is noticed."""
+        now = monotonic()
+        deadline: float = yield CallDeadline(now)
+        if isinstance(self._lease, LeaseHandle):
+            deadline = min(deadline, self._lease.deadline)
+        return max(deadline - now, PAUSE_SECONDS)
 
     def confirm(self) -> Steps[int]:
         """Raise EntryLost unless the entry exists on a lease that is renewed. Returns the revision of the check."""

@@ -447,3 +447,23 @@ def test_a_cancelled_release_opens_the_barrier_after_an_outage(network, monkeypa
     assert recipes.Barrier(network, "r").hold()
     done(main())
     assert network.values() == []
+
+
+@pytest.mark.parametrize("left", [3, 2 * HANG_SECONDS])
+def test_a_waiters_read_does_not_outlast_its_lease(network, make, monkeypatch, left):
+    def call(request):
+        if not request.idempotent or not network.values():
+            return network.apply(request)
+        timeouts.append(request.timeout)
+        lease.end()
+        raise errors.DeadlineExceeded
+
+    timeouts = []
+    lease = network.lease(60)
+    lease._held.deadline = time.monotonic() + left
+    monkeypatch.setattr("kvorum.recipes.queue.PAUSE_SECONDS", 0)
+    monkeypatch.setattr(network, "call", call)
+    with pytest.raises(recipes.LockLost):
+        done(make("Lock", lease=lease).take())
+    (timeout,) = timeouts
+    assert timeout < min(left, network.timeout) + 0.01
