@@ -145,9 +145,9 @@ export class Lease {
     }
   }
 
-  /** Revokes the lease, for `await using`. */
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.revoke();
+  /** Revokes the lease, for `await using`. It does nothing if the signal has aborted. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (!this.signal.aborted) await this.revoke();
   }
 
   /** @internal Revokes the lease, but does not wait for that during an outage. */

@@ -197,3 +197,17 @@ test("a grant whose outcome is unknown is repeated", async (t) => {
   (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: true, responses: [{ responseRange: {} }] });
   assert.equal((await lock).token, 5);
 });
+
+test("the block of a lease that is lost, or whose client is closed, ends without an error", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  a.automatic.set(methods.leaseRevoke.number, (request) => request.fail(7, "etcdserver: permission denied"));
+  {
+    await using lost = await client.lease(600);
+    skipTime(t, 600_000);
+    assert.ok(lost.signal.aborted);
+  }
+  await using abandoned = await client.lease(600);
+  await client.close();
+  assert.ok(abandoned.signal.aborted);
+});
