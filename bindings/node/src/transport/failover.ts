@@ -25,6 +25,7 @@ export class Failover<T extends { connection: Connection }> {
   onFailure?: (name: string, error: KvorumError) => void;
   #current?: T;
   #currentName = "";
+  #isDialing = false;
   lastError: unknown;
   /** The endpoint to try next, unless it is backing off. */
   #preferred?: string;
@@ -40,6 +41,11 @@ export class Failover<T extends { connection: Connection }> {
 
   get current(): T | undefined {
     return this.#current?.connection.usable ? this.#current : undefined;
+  }
+
+  /** Whether a dial is in progress, or waits for its backoff. */
+  get isDialing(): boolean {
+    return this.#isDialing;
   }
 
   /** Tries members until one accepts, none ever will, or the deadline passes. */
@@ -65,7 +71,12 @@ export class Failover<T extends { connection: Connection }> {
     this.#preferred = other.#preferred;
   }
 
-  readonly #tryNext = shared(async () => {
+  readonly #tryNext = shared(() => {
+    this.#isDialing = true;
+    return this.#dial().finally(() => (this.#isDialing = false));
+  });
+
+  async #dial(): Promise<void> {
     const [name, address] = this.#choose();
     const failure = this.#failures.get(name);
     if (failure) await sleep(failure.retryAt - performance.now(), this.cluster.closed);
@@ -94,7 +105,7 @@ export class Failover<T extends { connection: Connection }> {
       this.#beginRound();
       throw refusal;
     }
-  });
+  }
 
   /** Makes the next refusal wait for a new dial of each endpoint, since any of them may accept the client by then. */
   #beginRound(): void {

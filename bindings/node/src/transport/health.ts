@@ -103,7 +103,7 @@ export class Health {
     }
     if (this.#silentBeats < CHECK_BEATS && this.state.isConnected) return;
     if (this.#link) this.#check(this.#link);
-    else if (this.#silentBeats % CHECK_BEATS === 0) this.#search();
+    else if (this.#silentBeats % CHECK_BEATS === 0 && !this.calls.isDialing) this.#search();
   }
 
   /** Calls in flight may be what delays the check, and have their own limits. */

@@ -198,9 +198,14 @@ final class Calls implements Connection.Handler {
         return readyLink();
     }
 
+    /** Whether calls wait to be sent. Without a link, they keep dialing. */
+    boolean hasWaiting() {
+        return !urgent.isEmpty() || !waiting.isEmpty() || !newWrites.isEmpty();
+    }
+
     /** Sends the waiting calls that can be sent now. */
     void send() {
-        if (urgent.isEmpty() && waiting.isEmpty() && newWrites.isEmpty()) {
+        if (!hasWaiting()) {
             return;
         }
         boolean onlyRefreshWaits = unfinished.size() == 1 && unfinished.contains(refresh);

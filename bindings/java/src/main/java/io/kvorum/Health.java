@@ -83,7 +83,8 @@ final class Health {
             state.lose(cause != null ? cause : calls.obstacle != null ? calls.obstacle.getMessage() : "no response");
         }
         checkDue |= silentBeats >= CHECK_BEATS || !state.isConnected();
-        if (calls.readyLink() == null && dialBeats == 0 && silentBeats % CHECK_BEATS == 0) {
+        boolean isDialing = dialBeats > 0 || calls.hasWaiting();
+        if (calls.readyLink() == null && !isDialing && silentBeats % CHECK_BEATS == 0) {
             scout.search();
         }
     }
