@@ -268,7 +268,7 @@ def delete(
 def delete(
     key: Key, prev_kv: bool = ..., return_response: bool = ..., *, timeout: float | None = ...
 ) -> Request[bool | pb.DeleteRangeResponse]: ...
-def delete(
+def delete(  # type: ignore[misc]  # mypy takes a named tuple for invariant
     key: Key, prev_kv: bool = False, return_response: bool = False, *, timeout: float | None = None
 ) -> Request[bool | pb.DeleteRangeResponse]:
     """Delete one key. Returns whether it existed, or the DeleteRangeResponse if `return_response` is set."""
