@@ -294,7 +294,7 @@ class Renewer:
         except errors.KvorumError:
             again()
         except RuntimeError:
-            if not ending.happened:  # otherwise the client was closed meanwhile
+            if not (self._closed or ending.happened):  # otherwise the client was closed meanwhile
                 raise
         else:
             ending.listen(cancel)
