@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
+import kvorum
 from tests.bindings.driver import Handle
 from tests.bindings.views import contents, instances
 from tests.support.relay import Relay
 from tests.system.harness.cluster import eventually
+from tests.timing import HANG_SECONDS
 
 LONG_TTL = 600
 
@@ -104,3 +108,27 @@ def test_an_instance_returns_after_an_outage_unless_it_was_closed_meanwhile(rout
                 assert instance.created.failure().kind == "unavailable"
         expected = {language.encode(): b"" for language in route.languages}
         eventually(lambda: instances(witness, b"s", root=prefix) == expected, what="the open instances alone")
+
+
+@pytest.mark.soak
+@pytest.mark.routes("native")
+def test_an_instance_that_may_not_read_its_key_does_not_keep_trying(route, connect, tmp_path):
+    with route.cluster(tmp_path, nodes=1) as cluster, Relay(cluster.endpoint(0)) as relay:
+        with kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as admin:
+            for name in "root", "app":
+                admin.add_role(name)
+                admin.add_user(name, "secret")
+                admin.grant_role(name, name)
+            admin.grant_permission("app", "write", "services/", "services0")
+            admin.enable_auth()
+        options = {"discover": False, "user": "app", "password": "secret"}
+        clients = [connect(language, [relay.address], **options) for language in route.languages]
+        registered = [
+            client.create("register", name=b"s", key=client.language.encode(), ttl=LONG_TTL) for client in clients
+        ]
+        relay.seen = bytearray()
+        time.sleep(6)  # the time in which few requests must be sent
+        requests = {instance["key"]: relay.seen.count(instance["key"]) for instance in registered}
+        assert max(requests.values()) <= 3, requests
+        for instance in registered:
+            instance.end()

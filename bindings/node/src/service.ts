@@ -7,7 +7,7 @@
 import { type Bytes, bytes, checkOptions } from "./arguments";
 import { BytesMap, idOf } from "./bytes-map";
 import { abortable, CALL_OPTIONS, type CallOptions, ignore, isPassing, linkedController, sleep } from "./deadline";
-import { ClosedError, isRefusedKey, KvorumError, messageOf } from "./errors";
+import { ClosedError, Code, isRefusedKey, KvorumError, messageOf } from "./errors";
 import { prefix } from "./keys";
 import type { Lease } from "./lease";
 import type { PutOptions } from "./requests";
@@ -35,6 +35,8 @@ export interface ServiceClient extends ViewClient {
 
 const DEFAULT_TTL = 10;
 const RETRY_MILLISECONDS = 1000;
+/** The pause after a user was not allowed to read the key. A process that only registers needs no such permission. */
+const DENIED_MILLISECONDS = 60_000;
 const CLEANUP_MILLISECONDS = 1000;
 
 /** The instances of a service, which clients in every language register and find. */
@@ -103,6 +105,10 @@ async function putOnNewLease(
   }
 }
 
+function isDenied(error: unknown): boolean {
+  return error instanceof KvorumError && error.code === Code.PermissionDenied && !isRefusedKey(error);
+}
+
 /** One registered instance of a service. */
 export class Instance implements AsyncDisposable {
   readonly key: Buffer;
@@ -166,7 +172,7 @@ export class Instance implements AsyncDisposable {
       await this.#awaitDeletion(revision, signal).then(
         () => waiting.abort(),
         // If the watch fails, a read decides. So the key is polled if watches do not work at all.
-        () => sleep(RETRY_MILLISECONDS, signal).catch(ignore),
+        (error) => sleep(isDenied(error) ? DENIED_MILLISECONDS : RETRY_MILLISECONDS, signal).catch(ignore),
       );
     }
   }

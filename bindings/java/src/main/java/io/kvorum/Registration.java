@@ -21,6 +21,8 @@ import java.util.concurrent.CompletionException;
  */
 final class Registration implements Watcher.Sink {
     private static final long RETRY_NANOS = Loop.SECOND;
+    /** The pause after a user was not allowed to read the key. One that only registers needs no such permission. */
+    private static final long DENIED_NANOS = 60 * Loop.SECOND;
 
     final Core core;
     private final Keys key;
@@ -116,19 +118,21 @@ final class Registration implements Watcher.Sink {
 
     @Override
     public void fail(KvorumException error) {
-        readLater(watcher);
+        readLater(watcher, error);
     }
 
     /** Finds out whether the key exists, in place of a watch that has failed. */
-    private void readLater(Watcher failed) {
-        core.loop.after(RETRY_NANOS, () -> core.calls
+    private void readLater(Watcher failed, Throwable cause) {
+        boolean isDenied = cause instanceof RefusedException refusal && refusal.code() == Errors.PERMISSION_DENIED
+                && !Errors.isRefusedKey(refusal);
+        core.loop.after(isDenied ? DENIED_NANOS : RETRY_NANOS, () -> core.calls
                 .call(Method.RANGE, failed.probe(), RangeResponse.parser(), Calls.INTERNAL_TIMEOUT_NANOS)
                 .whenComplete((found, error) -> {
                     if (watcher != failed) {
                         return;
                     }
                     if (error != null) {
-                        readLater(failed);
+                        readLater(failed, error);
                     } else if (found.getCount() == 0) {
                         lease.end();
                     } else {
