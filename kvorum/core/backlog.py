@@ -64,7 +64,7 @@ class Backlog:
         if when + needs >= call.deadline and not call.in_doubt:
             self.finish(call, error)
             return
-        call.error = error
+        call.note_error(error)
         call.attempts = min(call.attempts + 1, 16)
         self.retries.append((when, call))
         self.retry_at = min(self.retry_at, when)

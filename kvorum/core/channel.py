@@ -699,7 +699,7 @@ class Channel:
             self._backlog.fail_all(refusal)
         except errors.TooManyRequests as refusal:  # the node is healthy; do not retry at another one at once
             for call in self.outbox:
-                call.error = refusal  # reported if the deadline passes before the next attempt
+                call.note_error(refusal)  # reported if the deadline passes before the next attempt
         except KvorumError as error:
             self._suspect(connection, now, error)
         self._set_wake()

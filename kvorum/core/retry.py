@@ -146,7 +146,7 @@ class RetryPolicy:
             self._backlog.retry(call, error, now)
         else:
             call.renewed = True
-            call.error = error
+            call.note_error(error)
             self._backlog.outbox.append(call)
 
 

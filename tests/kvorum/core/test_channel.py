@@ -356,9 +356,9 @@ def test_a_read_that_no_node_can_answer_ends_with_the_nodes_error() -> None:
     assert ended(call) is errors.NoLeader
 
 
-def test_a_write_that_a_node_refuses_for_now_is_not_retried() -> None:
-    """The caller decides. NoLeader means that it was not done, TimedOut that it may have been."""
-    for error in (errors.NoLeader(), errors.TimedOut()):
+def test_a_write_that_etcd_refuses_for_now_is_not_retried() -> None:
+    """The caller decides. A response to Hello without a name, a version or sessions stands for etcd."""
+    for error in (errors.NoLeader(), errors.TooManyRequests(), errors.TimedOut()):
         harness = Harness(A, B)
         call = harness.call()
         harness.connect()

@@ -268,6 +268,17 @@ def test_the_only_error_of_a_call_that_waited_for_a_login_is_the_refusal() -> No
     assert isinstance(call.error, errors.TooManyRequests)
 
 
+def test_a_call_that_was_cancelled_while_it_waited_for_a_login_keeps_its_error() -> None:
+    ada = harness()
+    call = ada.call()
+    ada.connect()
+    ada.advance(0)
+    (asked,) = ada.sent()
+    ada.core.cancel(call)
+    ada.answer(asked, errors.TooManyRequests())
+    assert isinstance(call.error, errors.Ambiguous)
+
+
 def test_a_batch_that_was_not_sent_is_sent_again_with_its_token() -> None:
     ada = harness()
     ada.call()

@@ -73,6 +73,51 @@ def test_without_a_session_a_write_is_sent_once(sessions: bool, exactly_once: bo
     assert isinstance(call.error, errors.ConnectionLost)
 
 
+@pytest.mark.parametrize("error", [errors.NoLeader(), errors.TooManyRequests()])
+def test_without_a_session_a_write_is_resent_after_an_attempt_without_effect(error: errors.KvorumError) -> None:
+    harness = Harness(A, exactly_once=False)
+    call = harness.call(timeout=10)
+    harness.connect(sessions=True)
+    attempts = 0
+    while not call.finished:
+        if harness.core.opening:
+            harness.connect(sessions=True)
+        for record in harness.sent():
+            attempts += record.method == Method.PUT
+            harness.answer(record, error)
+        harness.advance(0.01)
+    assert type(call.error) is type(error)
+    assert 5 < attempts <= 45, "after the first few, at most four attempts a second"
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        errors.TooManyRequests("kvorum: the response exceeds 1000 bytes: use a limit, or RangeStream"),
+        errors.TooManyRequests("kvorum: too many snapshots in progress, try again later"),
+        errors.NoSpace(),
+    ],
+)
+def test_a_lasting_error_with_the_code_of_too_many_requests_is_reported_at_once(error: errors.KvorumError) -> None:
+    harness = Harness(A, exactly_once=False)
+    calls = [harness.read(), harness.call()]
+    harness.connect(sessions=True)
+    for record in harness.sent():
+        harness.answer(record, error)
+    assert harness.finished() == calls
+    assert [call.error and call.error.text for call in calls] == [error.text] * 2
+
+
+def test_a_write_that_was_cancelled_while_it_waited_for_a_session_keeps_its_error() -> None:
+    harness = Harness(A)
+    call = harness.call()
+    harness.connect(sessions=True)
+    (request,) = harness.sent()
+    harness.core.cancel(call)
+    harness.answer(request, errors.NoLeader())
+    assert isinstance(call.error, errors.Ambiguous)
+
+
 def test_a_cluster_that_is_being_upgraded_is_asked_again_later() -> None:
     harness = Harness(A)
     harness.call()
