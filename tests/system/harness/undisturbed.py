@@ -17,7 +17,6 @@ import time
 from collections.abc import Iterator
 
 import kvorum
-from kvorum import errors
 from tests.system.harness.cluster import PROCESSES, Cluster, eventually
 from tests.system.harness.stalls import Stalls
 from tests.timing import slowness, upper_bound
@@ -81,20 +80,6 @@ def undisturbed(
         assert "Traceback" not in cluster.log(node)[output[node] :]
 
 
-def _put(client: kvorum.Client, key: str, value: bytes) -> None:
-    """On a slow disk, large writes of others may leave no room for this one (cluster/apply/proposer/raft_client.py).
-    The time counts, up to the client's timeout."""
-    until = time.monotonic() + client.timeout
-    while True:
-        try:
-            client.put(key, value)
-            return
-        except errors.TooManyRequests:
-            if time.monotonic() > until:
-                raise
-            time.sleep(0.05)
-
-
 def _client(cluster: Cluster, node: int, run: int, meter: Meter, over: threading.Event) -> None:
     """Put, get and watch a key, all at one node."""
     key = f"honest/{run}/{node}"
@@ -105,7 +90,7 @@ def _client(cluster: Cluster, node: int, run: int, meter: Meter, over: threading
                 if over.wait(STEP_SECONDS):
                     return
                 value, began = str(number).encode(), time.monotonic()
-                _put(client, key, value)
+                client.put(key, value)
                 assert client.get(key)[0] == value
                 seen = events.get(timeout=15.0 * slowness()).events
                 assert [event.value for event in seen] == [value], seen
