@@ -13,11 +13,10 @@ The function runs again only if it is certain that nothing was written. Any erro
 
 from __future__ import annotations
 
-import contextlib
 import inspect
 import random
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from time import monotonic
 
 from kvorum import etcd_pb2 as pb
@@ -143,29 +142,20 @@ class BaseUpdate:
             raise Unavailable(error.text, error.code) from error
         return response
 
-    @contextlib.contextmanager
-    def _running(self) -> Iterator[None]:
-        """Surrounds the call of the function. Its exception is dropped only if a compaction has voided the run."""
-        try:
-            yield
-        except Exception:
-            self._end()
-            if not isinstance(self._failure, Compacted):
-                raise
-        finally:
-            reads_in_flight = self._end()
-        if reads_in_flight and self._failure is None:
-            raise RuntimeError("the update's function has returned without waiting for a get()")
+    @property
+    def _is_compacted(self) -> bool:
+        """Whether a compaction has voided the run. The function then runs again, whatever it has raised."""
+        return isinstance(self._failure, Compacted)
 
-    def _end(self) -> int:
-        """End the run, and return the number of its reads that are still in flight."""
+    def _end(self) -> None:
         with self._lock:
             self._has_ended = True
-            return self._reads_in_flight
+            if self._reads_in_flight and self._failure is None:
+                self._failure = RuntimeError("the update's function has returned without waiting for a get()")
 
     def _finish(self) -> Steps[bool]:
         """Commit the ended run and return True, or return False when the function is to run again."""
-        if self._failure is not None and not isinstance(self._failure, Compacted):
+        if self._failure is not None and not self._is_compacted:
             raise self._failure
         if self._failure is None and (yield from self._commit()):
             return True
@@ -218,10 +208,15 @@ def run_update[T](client: SyncClient, function: Callable[[Update], T], timeout: 
     budget = Budget(client.timeout if timeout is None else timeout)
     while True:
         update = Update(client, budget)
-        with update._running():
+        try:
             result = function(update)
             if inspect.iscoroutine(result):
                 result.close()
                 raise TypeError("an async function needs update() of kvorum.aio.Client")
+        except Exception:
+            if not update._is_compacted:
+                raise
+        finally:
+            update._end()
         if run(client, update._finish()):
             return result

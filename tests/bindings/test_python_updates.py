@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 
 import pytest
 
@@ -21,6 +22,26 @@ def test_the_blocking_client_refuses_an_async_function(cluster, prefix):
 
     with kvorum.client(cluster.endpoints) as client, pytest.raises(TypeError, match=r"kvorum\.aio\.Client"):
         client.update(write)
+
+
+def test_the_caller_gets_an_exception_that_is_frozen(cluster):
+    """It does not pass through a contextlib.contextmanager, which assigns to its traceback."""
+
+    @dataclasses.dataclass(frozen=True)
+    class Overdrawn(Exception):
+        amount: int
+
+    def overdraw(_):
+        raise Overdrawn(30)
+
+    async def main():
+        async with kvorum.aio.client(cluster.endpoints) as client:
+            with pytest.raises(Overdrawn):
+                await client.update(overdraw)
+
+    with kvorum.client(cluster.endpoints) as client, pytest.raises(Overdrawn):
+        client.update(overdraw)
+    asyncio.run(main())
 
 
 def test_asyncio_cancels_the_function_at_the_deadline_and_passes_on_its_own_timeouts(cluster):

@@ -50,7 +50,12 @@ async def run_update[T](client: AsyncClient, function: Callable[[Update], Awaita
     budget = Budget(client.timeout if timeout is None else timeout)
     while True:
         update = Update(client, budget)
-        with update._running():
+        try:
             result = await update._call(function)
+        except Exception:
+            if not update._is_compacted:
+                raise
+        finally:
+            update._end()
         if await run(client, update._finish()):
             return result
