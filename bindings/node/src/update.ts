@@ -4,7 +4,7 @@
  */
 import { type Bytes, bytes, checkOptions, invalid, type LeaseRef, milliseconds } from "./arguments";
 import { CALL_OPTIONS, type CallOptions, type Deadline, ignore } from "./deadline";
-import { Code, CompactedError, hasText, RefusedError, UnavailableError } from "./errors";
+import { AmbiguousError, Code, CompactedError, hasText, RefusedError, UnavailableError } from "./errors";
 import type * as pb from "./generated/etcd";
 import { deleteRequest, putRequest, rangeRequest } from "./requests";
 import { keyValue, type KeyValue, revisionOf } from "./results";
@@ -176,7 +176,8 @@ export class Update {
   }
 
   #read(key: Buffer, revision?: number): Promise<pb.RangeResponse> {
-    return this.#channel.call(methods.range, rangeRequest(key, { revision }), this.#budget.callOptions());
+    const request = rangeRequest(key, { revision });
+    return this.#channel.call(methods.range, request, this.#budget.callOptions()).catch(failRead);
   }
 
   /** Runs the function. Resolves with undefined if a compaction has voided the run. */
@@ -212,6 +213,11 @@ export class Update {
 }
 
 const UNCOMMITTED = { createRevision: 0n, modRevision: 0n, version: 0n };
+
+/** An AmbiguousError of a read would tell the caller that the update may have been applied. */
+function failRead(error: unknown): never {
+  throw error instanceof AmbiguousError ? new UnavailableError(error.code, error.message, { cause: error }) : error;
+}
 
 /** A string that is equal for equal keys. */
 function nameOf(key: Buffer): string {

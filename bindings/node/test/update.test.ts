@@ -19,6 +19,13 @@ test("a failed read that the function no longer awaits is not an unhandled rejec
   await setImmediate();
 });
 
+test("a node's error for a read is not ambiguous", async (t) => {
+  const { a, client } = await setUp(t);
+  const updated = client.update((update) => update.get("k"));
+  (await a.next(methods.range)).fail(Code.Internal, "the read has failed");
+  await assert.rejects(updated, { name: "UnavailableError", code: Code.Internal, message: "the read has failed" });
+});
+
 test("a change to a buffer from get() does not change the commit", async (t) => {
   const { a, client } = await setUp(t);
   const updated = client.update(async (update) => {

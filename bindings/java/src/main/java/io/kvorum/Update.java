@@ -11,6 +11,7 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
 
@@ -154,7 +155,16 @@ public final class Update {
 
     private RangeResponse read(ByteString key, long at) {
         RangeRequest request = Keys.of(key).rangeRequest().setRevision(at).build();
-        return budget.call(client -> client.range(request));
+        return ask(client -> client.range(request));
+    }
+
+    /** Makes a call that only reads. Its error must not tell the caller that the update may have been applied. */
+    private <T> T ask(Function<Client, CompletableFuture<T>> start) {
+        try {
+            return budget.call(start);
+        } catch (AmbiguousException e) {
+            throw new UnavailableException(e.code(), e.getMessage());
+        }
     }
 
     /** Calls the function and ends the run. Its exception is dropped only if a compaction has voided the run. */

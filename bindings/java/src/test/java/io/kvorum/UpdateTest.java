@@ -12,7 +12,7 @@ import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
 
-/** The threads of an update. The conformance suite has its other rules. */
+/** The threads and exceptions of an update. The conformance suite has its other rules. */
 class UpdateTest extends WithFakeNode {
     @Test
     void theFunctionRunsOnTheCallingThreadAndItsExceptionIsNotWrapped() {
@@ -33,6 +33,14 @@ class UpdateTest extends WithFakeNode {
         node.reply(node.expect(Method.RANGE), RangeResponse.newBuilder().setHeader(header(7)).build());
         node.reply(node.expect(Method.TXN), TxnResponse.newBuilder().setSucceeded(true).build());
         assertEquals("result", done.join());
+    }
+
+    @Test
+    void aNodesErrorForAReadIsNotAmbiguous() {
+        CompletableFuture<?> done = CompletableFuture.supplyAsync(() -> client.update(update -> update.get("k")),
+                Thread::startVirtualThread);
+        node.fail(node.expect(Method.RANGE), 13, "the read has failed");
+        assertEquals("the read has failed", failure(UnavailableException.class, done).getMessage());
     }
 
     @Test
