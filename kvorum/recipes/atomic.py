@@ -8,6 +8,9 @@ A *run* reads at one revision and buffers its writes. The commit compares the mo
 which is 0 for a missing key. If all are equal, the run has read exactly the state at its commit, so a key that was
 created and deleted in between does not matter. A run without writes needs no commit: it takes effect at its revision.
 
+After a conflict, the next run begins by fetching the keys of the last one in one request. Otherwise a run would take a
+round trip for each key, and a run with many keys would always lose against a frequent writer of one of them.
+
 The function runs again only if it is certain that nothing was written. Any error of a commit ends the update.
 """
 
@@ -79,7 +82,8 @@ class BaseUpdate:
         self._budget = budget
         self._lock = threading.Lock()
         self._revision = 0
-        self._reads: dict[bytes, pb.RangeResponse] = {}
+        self._prefetched: dict[bytes, Pair] = {}
+        self._reads: dict[bytes, Pair] = {}
         self._writes: dict[bytes, pb.RequestOp] = {}
         self._reads_in_flight = 0
         self._failure: Exception | None = None
@@ -107,14 +111,16 @@ class BaseUpdate:
             self._check_running()
             if key in self._writes:
                 return _written(self._writes[key])
+            if key in self._prefetched:
+                self._reads[key] = self._prefetched[key]
             if key in self._reads:
-                return _found(self._reads[key])
+                return self._reads[key]
             self._reads_in_flight += 1
         try:
-            response = yield from self._fetch(key)
+            pair = _found((yield from self._fetch(key)))
             with self._lock:
                 self._check_running()
-                self._reads[key] = response
+                self._reads[key] = pair
         except Exception as error:
             with self._lock:
                 if not self._has_ended:
@@ -123,7 +129,15 @@ class BaseUpdate:
         finally:
             with self._lock:
                 self._reads_in_flight -= 1
-        return _found(response)
+        return pair
+
+    def _prefetch(self, keys: list[bytes]) -> Steps[None]:
+        """Fetch keys that the function is likely to read. The commit compares only those that it does read."""
+        if len(keys) > 1:
+            _, responses = yield from _ask(api.transaction((), map(txn.get, keys), timeout=self._budget.left()))
+            self._revision = responses.revision
+            for key, pairs in zip(keys, responses, strict=True):
+                self._prefetched[key] = pairs[0] if pairs else (None, None)
 
     def _fetch(self, key: bytes) -> Steps[pb.RangeResponse]:
         """Read a key at the run's revision. The first response sets that, so a concurrent read may be repeated."""
@@ -136,16 +150,17 @@ class BaseUpdate:
         return (yield from self._read(key, self._revision))
 
     def _read(self, key: bytes, revision: int) -> Steps[pb.RangeResponse]:
-        try:
-            response: pb.RangeResponse = yield api.get_response(key, revision=revision, timeout=self._budget.left())
-        except Ambiguous as error:  # would tell the caller that the update may have been applied
-            raise Unavailable(error.text, error.code) from error
-        return response
+        return _ask(api.get_response(key, revision=revision, timeout=self._budget.left()))
 
     @property
     def _is_compacted(self) -> bool:
         """Whether a compaction has voided the run. The function then runs again, whatever it has raised."""
         return isinstance(self._failure, Compacted)
+
+    @property
+    def _compared_keys(self) -> list[bytes]:
+        """The keys that a failed commit has compared. They fit into one transaction."""
+        return [] if self._is_compacted else list(self._reads)
 
     def _end(self) -> None:
         with self._lock:
@@ -165,13 +180,22 @@ class BaseUpdate:
     def _commit(self) -> Steps[bool]:
         if not self._writes:
             return True
-        unchanged = [txn.mod(key) == (read.kvs[0].mod_revision if read.kvs else 0) for key, read in self._reads.items()]
+        unchanged = [txn.mod(key) == (meta.mod_revision if meta else 0) for key, (_, meta) in self._reads.items()]
         try:
             succeeded, _ = yield api.transaction(unchanged, self._writes.values(), timeout=self._budget.left())
         except TooManyOps as error:
             sizes = f"the update reads {len(self._reads)} keys and writes {len(self._writes)}"
             raise TooManyOps(f"{error.text}: {sizes}, and the cluster's max-txn-ops limits each number") from None
         return bool(succeeded)
+
+
+def _ask[T](request: api.Request[T]) -> Steps[T]:
+    """Make a call that only reads. Its error must not tell the caller that the update may have been applied."""
+    try:
+        response: T = yield request
+    except Ambiguous as error:
+        raise Unavailable(error.text, error.code) from error
+    return response
 
 
 def _found(response: pb.RangeResponse) -> Pair:
@@ -206,8 +230,10 @@ class Update(BaseUpdate):
 def run_update[T](client: SyncClient, function: Callable[[Update], T], timeout: float | None) -> T:
     """Client.update()."""
     budget = Budget(client.timeout if timeout is None else timeout)
+    keys: list[bytes] = []
     while True:
         update = Update(client, budget)
+        run(client, update._prefetch(keys))
         try:
             result = function(update)
             if inspect.iscoroutine(result):
@@ -220,3 +246,4 @@ def run_update[T](client: SyncClient, function: Callable[[Update], T], timeout: 
             update._end()
         if run(client, update._finish()):
             return result
+        keys = update._compared_keys

@@ -102,6 +102,33 @@ def test_a_run_reads_at_one_revision_and_needs_no_commit_without_writes(client: 
     assert update.runs == 1
 
 
+def test_a_run_after_a_conflict_has_the_keys_of_the_last_run_and_compares_those_that_it_reads(client: Client) -> None:
+    """With a round trip for each key, a run with many keys would always lose against a frequent writer."""
+    put_all(client, [b"a", b"b"], b"1")
+    update = Update(client)
+    run = update.next_run()
+    assert [run.value(key) for key in (b"a", b"missing", b"b")] == [b"1", None, b"1"]
+    run("put", key=b"stale", value=b"")
+    put_all(client, [b"a", b"c"], b"2")
+    run("return")
+
+    run = update.next_run()
+    put_all(client, [b"a"], b"3")
+    assert [run.value(key) for key in (b"missing", b"b", b"c", b"a")] == [None, b"1", b"2", b"2"]
+    run("put", key=b"stale", value=b"")
+    run("return")
+
+    run = update.next_run()
+    put_all(client, [b"b", b"d"], b"4")
+    assert run.value(b"d") is None
+    client("delete", key=b"d")
+    assert [run("get", key=b"a")["pair"]] == client("get", key=b"a")["pairs"]
+    increment(run, b"a")
+    run("return")
+    update.outcome.answer()
+    assert contents(client) == {b"a": b"4", b"b": b"4", b"c": b"2"}
+
+
 class Gate(Relay):
     """Holds back the response that has the key `early`, until a request has the key `late`."""
 

@@ -1,8 +1,10 @@
 /**
  * The atomic update of several keys. A run of the function reads at one revision and buffers its writes. The commit
  * compares the mod revision of each key that was read. The function runs again only if nothing was written.
+ * After a conflict, the next run fetches the last one's keys in one request, so that it is short however many they are.
  */
 import { type Bytes, bytes, checkOptions, invalid, type LeaseRef, milliseconds } from "./arguments";
+import { idOf } from "./bytes-map";
 import { CALL_OPTIONS, type CallOptions, type Deadline, ignore } from "./deadline";
 import { AmbiguousError, Code, CompactedError, hasText, RefusedError, UnavailableError } from "./errors";
 import type * as pb from "./generated/etcd";
@@ -78,7 +80,8 @@ class Budget {
 export class Update {
   readonly #channel: Caller;
   readonly #budget: Budget;
-  /** Both maps are indexed by `nameOf` the key. */
+  /** The maps are indexed by `idOf` the key. */
+  readonly #prefetched = new Map<string, pb.KeyValue | undefined>();
   readonly #reads = new Map<string, { key: Buffer; kv: pb.KeyValue | undefined }>();
   readonly #writes = new Map<string, pb.RequestOp>();
   #revision = 0;
@@ -102,10 +105,13 @@ export class Update {
     checkOptions(options, CALL_OPTIONS);
     const budget = new Budget(calls, options);
     try {
+      let compared: Buffer[] = [];
       for (;;) {
         const update = new Update(channel, budget);
+        if (compared.length > 1) await update.#prefetch(compared);
         const outcome = await update.#call(body);
         if (outcome && (await update.#commit())) return outcome.result;
+        compared = outcome ? Array.from(update.#reads.values(), ({ key }) => key) : [];
         await budget.backOff();
       }
     } finally {
@@ -130,14 +136,14 @@ export class Update {
     this.#checkRunning();
     checkOptions(options, ["lease"]);
     const requestPut = putRequest(key, value, options);
-    this.#writes.set(nameOf(requestPut.key), { requestPut });
+    this.#writes.set(idOf(requestPut.key), { requestPut });
   }
 
   /** Deletes one key when the update commits. */
   delete(key: Bytes): void {
     this.#checkRunning();
     const requestDeleteRange = deleteRequest(bytes("key", key), {});
-    this.#writes.set(nameOf(requestDeleteRange.key), { requestDeleteRange });
+    this.#writes.set(idOf(requestDeleteRange.key), { requestDeleteRange });
   }
 
   #checkRunning(): void {
@@ -145,9 +151,10 @@ export class Update {
   }
 
   async #get(key: Buffer): Promise<KeyValue | undefined> {
-    const name = nameOf(key);
+    const name = idOf(key);
     const write = this.#writes.get(name);
     if (write) return write.requestPut && copyOf({ ...write.requestPut, ...UNCOMMITTED });
+    if (this.#prefetched.has(name)) this.#reads.set(name, { key, kv: this.#prefetched.get(name) });
     if (!this.#reads.has(name)) {
       this.#readsInFlight++;
       try {
@@ -163,6 +170,14 @@ export class Update {
     }
     const { kv } = this.#reads.get(name)!;
     return kv && copyOf(kv);
+  }
+
+  /** Fetches keys that the function is likely to read. The commit compares only those that it does read. */
+  async #prefetch(keys: Buffer[]): Promise<void> {
+    const request = { compare: [], success: keys.map((key) => ({ requestRange: rangeRequest(key, {}) })), failure: [] };
+    const response = await this.#channel.call(methods.readOnlyTxn, request, this.#budget.callOptions()).catch(failRead);
+    this.#revision = revisionOf(response);
+    keys.forEach((key, index) => this.#prefetched.set(idOf(key), response.responses[index].responseRange!.kvs[0]));
   }
 
   /** Reads a key at the run's revision. The first response sets that, so a concurrent read may be repeated. */
@@ -217,11 +232,6 @@ const UNCOMMITTED = { createRevision: 0n, modRevision: 0n, version: 0n };
 /** An AmbiguousError of a read would tell the caller that the update may have been applied. */
 function failRead(error: unknown): never {
   throw error instanceof AmbiguousError ? new UnavailableError(error.code, error.message, { cause: error }) : error;
-}
-
-/** A string that is equal for equal keys. */
-function nameOf(key: Buffer): string {
-  return key.toString("latin1");
 }
 
 /** The function may change the buffers that it gets. */

@@ -48,8 +48,10 @@ class Update(BaseUpdate):
 async def run_update[T](client: AsyncClient, function: Callable[[Update], Awaitable[T]], timeout: float | None) -> T:
     """Client.update()."""
     budget = Budget(client.timeout if timeout is None else timeout)
+    keys: list[bytes] = []
     while True:
         update = Update(client, budget)
+        await run(client, update._prefetch(keys))
         try:
             result = await update._call(function)
         except Exception:
@@ -59,3 +61,4 @@ async def run_update[T](client: AsyncClient, function: Callable[[Update], Awaita
             update._end()
         if await run(client, update._finish()):
             return result
+        keys = update._compared_keys

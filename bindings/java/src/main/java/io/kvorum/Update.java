@@ -7,7 +7,10 @@ import io.kvorum.proto.PutRequest;
 import io.kvorum.proto.RangeRequest;
 import io.kvorum.proto.RangeResponse;
 import io.kvorum.proto.RequestOp;
+import io.kvorum.proto.TxnResponse;
+import java.util.HashMap;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
@@ -25,6 +28,7 @@ public final class Update {
 
     private final UpdateBudget budget;
     private final AtomicLong revision = new AtomicLong();
+    private final Map<ByteString, Optional<KeyValue>> prefetched = new HashMap<>();
     /** Guards the fields below. They no longer matter or change once the run has ended. */
     private final Object lock = new Object();
     private final Map<ByteString, Optional<KeyValue>> reads = new LinkedHashMap<>();
@@ -41,12 +45,17 @@ public final class Update {
     static <T> T run(Client client, Function<? super Update, ? extends T> function) {
         Objects.requireNonNull(function, "function");
         UpdateBudget budget = new UpdateBudget(client);
+        List<ByteString> compared = List.of();
         while (true) {
             Update update = new Update(budget);
+            if (compared.size() > 1) {
+                update.prefetch(compared);
+            }
             T result = update.call(function);
             if (!update.isCompacted() && update.commit()) {
                 return result;
             }
+            compared = update.isCompacted() ? List.of() : List.copyOf(update.reads.keySet());
             budget.backOff();
         }
     }
@@ -62,13 +71,16 @@ public final class Update {
             if (writes.containsKey(key)) {
                 return written(writes.get(key));
             }
+            if (prefetched.containsKey(key)) {
+                reads.put(key, prefetched.get(key));
+            }
             if (reads.containsKey(key)) {
                 return reads.get(key);
             }
             readsInFlight++;
         }
         try {
-            Optional<KeyValue> found = fetch(key).getKvsList().stream().findFirst();
+            Optional<KeyValue> found = found(fetch(key));
             synchronized (lock) {
                 checkRunning();
                 reads.put(key, found);
@@ -139,6 +151,23 @@ public final class Update {
         PutRequest put = operation.getRequestPut();
         return Optional.of(
                 KeyValue.newBuilder().setKey(put.getKey()).setValue(put.getValue()).setLease(put.getLease()).build());
+    }
+
+    private static Optional<KeyValue> found(RangeResponse response) {
+        return response.getKvsList().stream().findFirst();
+    }
+
+    /**
+     * Fetches the keys of the last run in one request, so that this run is short however many they are. The commit
+     * compares only those that the function reads.
+     */
+    private void prefetch(List<ByteString> keys) {
+        Txn txn = Txn.when().then(keys.stream().map(key -> Op.get(Keys.of(key))).toArray(RequestOp[]::new));
+        TxnResponse response = ask(client -> client.txn(txn));
+        revision.set(response.getHeader().getRevision());
+        for (int index = 0; index < keys.size(); index++) {
+            prefetched.put(keys.get(index), found(response.getResponses(index).getResponseRange()));
+        }
     }
 
     /** Reads a key at the run's revision. The first response sets that, so a concurrent read may be repeated. */
