@@ -146,6 +146,7 @@ class Gate(Relay):
         return True
 
 
+@pytest.mark.soak
 def test_concurrent_first_reads_have_one_revision(
     connect: Connect, cluster: Cluster, client: Client, language: str, prefix: bytes
 ) -> None:
@@ -159,6 +160,7 @@ def test_concurrent_first_reads_have_one_revision(
         run("return")
 
 
+@pytest.mark.soak
 def test_a_compaction_repeats_the_run_whatever_the_function_makes_of_the_error(client: Client) -> None:
     update = Update(client)
     for ending in "raise", "return":
@@ -193,6 +195,7 @@ def test_a_failed_read_fails_the_update_even_if_the_function_returns(client: Cli
     assert contents(client) == {}
 
 
+@pytest.mark.soak
 def test_a_function_that_returns_during_a_read_writes_nothing(
     connect: Connect, client: Client, language: str, relay: LosingRelay, prefix: bytes
 ) -> None:
@@ -210,6 +213,7 @@ def test_a_function_that_returns_during_a_read_writes_nothing(
     assert contents(client) == {}
 
 
+@pytest.mark.soak
 def test_too_many_keys_are_refused_with_their_number(client: Client) -> None:
     def write(run: Run, keys: int) -> None:
         run.value(b"read")
@@ -228,6 +232,7 @@ def read_until_the_deadline(run: Run) -> None:
         run.value(b"%d" % number)
 
 
+@pytest.mark.soak
 def test_a_function_that_outlasts_the_deadline_is_not_committed(client: Client) -> None:
     update = Update(client, timeout_ms=int(300 * slowness()))
     run = update.next_run()
@@ -314,6 +319,7 @@ def test_a_cancellation_does_not_wait_for_the_commit(
     assert update.runs == 1
 
 
+@pytest.mark.soak
 def test_reading_the_key_of_a_lock_guards_the_update(client: Client) -> None:
     """On a shared lease the next holder can have the same key, so the function compares the token."""
     fields = {"name": b"lock", "lease_handle": client.create("lease", ttl=600).name}
@@ -334,11 +340,9 @@ def test_reading_the_key_of_a_lock_guards_the_update(client: Client) -> None:
     assert contents(client, b"job") == {}
 
 
-@pytest.mark.parametrize("each", [2, pytest.param(25, marks=pytest.mark.soak)])
-def test_contenders_of_all_languages_finish(
-    route: Route, connect: Connect, cluster: Cluster, prefix: bytes, each: int
-) -> None:
-    clients = [connect(language, cluster.endpoints, namespace=prefix) for language in route.languages] * each
+@pytest.mark.soak
+def test_contenders_of_all_languages_finish(route: Route, connect: Connect, cluster: Cluster, prefix: bytes) -> None:
+    clients = [connect(language, cluster.endpoints, namespace=prefix) for language in route.languages] * 25
     with ThreadPoolExecutor(len(clients)) as pool:
         list(pool.map(lambda client: Update(client).play(increment).answer(), clients))
     assert contents(clients[0]) == {b"count": b"%d" % len(clients)}
