@@ -15,7 +15,10 @@ test("bad options of the client name their cause", () => {
   assert.throws(() => new Client({ user: "ada" }), /password must be/);
   assert.throws(() => new Client({ timeout: NaN }), /timeout must be/);
   assert.throws(() => new Client(wrong({ hosts: "" })), /unknown option "hosts"/);
-  assert.throws(() => new Client({ curve: { serverKey: __filename } }), /not a file of CURVE keys: it has no public key/);
+  assert.throws(
+    () => new Client({ curve: { serverKey: __filename } }),
+    /not a file of CURVE keys: it has no public key/,
+  );
 });
 
 test("bad arguments name their cause, and nothing is sent", async (t) => {
