@@ -62,9 +62,12 @@ export type Caller = Pick<Channel, "call">;
 const probeDelay = (timeout: number) => Math.min(timeout * PROBE_SHARE, 5000);
 const noResponse = () => new UnavailableError(Code.Unavailable, "the node does not respond");
 
-/** The node's error that a call reports if its deadline passes before the next attempt. */
+/**
+ * The node's error that a call reports if its deadline passes before the next attempt. It is never an ambiguous one, so
+ * that a read in an outage is unavailable wherever the deadline falls.
+ */
 function lastRejection({ rejection, inDoubt, refusals }: Call): KvorumError | undefined {
-  if (inDoubt) return undefined;
+  if (inDoubt || rejection instanceof AmbiguousError) return undefined;
   if (!(rejection instanceof RefusedError)) return rejection;
   if (refusals === 1) return undefined;
   return hasText(rejection, Text.noSession) ? new UnavailableError(Code.Unavailable, Text.noSession) : rejection;

@@ -74,9 +74,13 @@ class Call<T> extends CompletableFuture<T> {
         completeExceptionally(uncertain && !(error instanceof AmbiguousException) ? Errors.ambiguous(error) : error);
     }
 
-    /** The node's error that the call reports if its deadline passes before the next attempt, or null. */
+    /**
+     * The node's error that the call reports if its deadline passes before the next attempt, or null. It is never an
+     * ambiguous one, so that a read in an outage is unavailable wherever the deadline falls.
+     */
     KvorumException lastRejection() {
-        if (inDoubt || rejection instanceof RefusedException && refusals == 1) {
+        boolean isFirstRefusal = rejection instanceof RefusedException && refusals == 1;
+        if (inDoubt || isFirstRefusal || rejection instanceof AmbiguousException) {
             return null;
         }
         return Errors.is(rejection, Errors.SESSION_NOT_FOUND)
