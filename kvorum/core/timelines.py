@@ -35,9 +35,8 @@ class Timelines:
 
     def __init__(self, listed: Iterable[str]) -> None:
         self._listed = set(listed)
-        self.advertisers: list[Timelines] = []
-        """For a command's client of one advertised address: what the clients of the user's endpoints know."""
-        self._cluster_id = 0
+        self._named: set[str] = set()  # in a command's client, the endpoints that its user has given
+        self._named_ids: dict[int, set[int]] = {}  # the timelines at such endpoints, by cluster ID
         self._ids: set[int] = set()  # the first timeline, and one for each restore
         self._instance_id = ""  # of the node that was admitted last
         self._is_local = False  # a member was reached at its own port on this machine
@@ -45,6 +44,14 @@ class Timelines:
     @property
     def are_known(self) -> bool:
         return bool(self._ids)
+
+    def share(self, named_ids: dict[int, set[int]], named: Iterable[str]) -> None:
+        """Make this one of a command's clients, which all get the same `named_ids`.
+
+        The user has given only the endpoints in `named`. At the others, the client refuses a twin of their cluster.
+        """
+        self._named = set(named)
+        self._named_ids = named_ids
 
     def admit(self, hello: pb.HelloResponse, endpoint: str, address: str) -> None:
         """Check the first response on a connection, and learn from it. `endpoint` has led to the node at `address`.
@@ -55,31 +62,36 @@ class Timelines:
         """
         is_listed = endpoint in self._listed or isinstance(endpoint, ClientUrl)  # no URL is ever discovered
         is_same_instance = bool(hello.instance_id) and hello.instance_id == self._instance_id
+        is_named = endpoint in self._named
         if hello.timeline.id not in self._ids and not is_same_instance:
-            self._require_no_twin(hello)
+            if not is_named:
+                self._require_no_twin(hello)
             self._require_no_doubt(hello, address, is_listed=is_listed)
         if is_listed:
             self._listed.add(address)  # watches and renewals dial it directly
+        if is_named:
+            self._named.add(address)
         self._instance_id = hello.instance_id or self._instance_id
         self.learn(hello, address)
 
     def learn(self, hello: pb.HelloResponse, address: str) -> None:
         """Learn from any response of the admitted node at `address`."""
         if hello.timeline.id:
-            self._cluster_id = hello.header.cluster_id
             self._ids.add(hello.timeline.id)
+            if address in self._named:
+                self._named_ids.setdefault(hello.header.cluster_id, set()).add(hello.timeline.id)
         own = [member.native for member in hello.members if member.member_id == hello.header.member_id]
         if is_local(address) and any(native and not is_forwarded(address, native) for native in own):
             self._is_local = True
 
     def _require_no_twin(self, hello: pb.HelloResponse) -> None:
-        """Raise Refused if the node has the advertisers' cluster ID, but shows that it belongs to another cluster.
+        """Raise Refused if the node has the cluster ID of a named endpoint, but belongs to another cluster.
 
         Any other node is left to the command, which reports what it finds there.
         """
         timeline = hello.timeline
-        known = [each._ids for each in self.advertisers if each._cluster_id == hello.header.cluster_id and each._ids]
-        if known and timeline.id and not timeline.restored and not any(timeline.id in ids for ids in known):
+        known = self._named_ids.get(hello.header.cluster_id)
+        if known and timeline.id and not timeline.restored and timeline.id not in known:
             raise errors.Refused(_TWIN, errors.Code.FAILED_PRECONDITION)
 
     def _require_no_doubt(self, hello: pb.HelloResponse, address: str, *, is_listed: bool) -> None:

@@ -5,16 +5,14 @@ import shutil
 
 import pytest
 
-import kvorum
-from cluster.cli.local import STEP_NATIVE, STEP_PEER, STEP_WATCH
+from cluster.cli.local import STEP_WATCH
 from kvorum import etcd_pb2 as pb
-from kvorum.core.timelines import has_not_begun
 from tests.bindings.driver import Handle
 from tests.releases import trees
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.restores import backup_of, restore
-from tests.timing import HANG_SECONDS
+from tests.system.harness.twins import admin, await_timeline, twin_of
 
 pytestmark = pytest.mark.routes("native")
 
@@ -29,24 +27,6 @@ class Old(trees.Versions):
     def __init__(self, *arguments, **options):
         self.source = trees.built(trees.NEWEST)
         super().__init__(*arguments, **options)
-
-
-def admin(endpoint, **options):
-    return kvorum.client(endpoint, timeout=HANG_SECONDS, discover=False, **options)
-
-
-def twin_of(cluster, directory, kind=Cluster, settings=None):
-    """A cluster with the same names and advertised addresses, and so with the same IDs, that listens elsewhere.
-
-    It stands for a cluster on another machine. It has one member, because it could not reach its peers.
-    """
-    peer_url = cluster.places[0].url(STEP_PEER, "http")
-    advertised = {
-        "initial-cluster": f"{cluster.places[0].name}={peer_url}",
-        "initial-advertise-peer-urls": peer_url,
-        "advertise-native-url": cluster.places[0].url(STEP_NATIVE),
-    }
-    return kind(directory, nodes=1, settings=advertised | (settings or {}))
 
 
 def enable_auth(endpoint):
@@ -64,12 +44,6 @@ def recreate(cluster):
     for node in range(len(cluster.places)):
         cluster.start(node, wait=False)
     cluster.await_ready()
-
-
-def await_timeline(endpoint):
-    """Wait until a new cluster has its timeline, if it gets one."""
-    with admin(endpoint) as client:
-        eventually(lambda: not has_not_begun(client.hello()), what="the timeline")
 
 
 def lease_id(lease):

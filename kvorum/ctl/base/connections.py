@@ -10,7 +10,6 @@ from kvorum import errors
 from kvorum._shared.overview.roster import Ask
 from kvorum.core.api import Request
 from kvorum.core.hello import KeyRefused
-from kvorum.core.timelines import Timelines
 from kvorum.ctl.base.errors import Failure
 from kvorum.ctl.base.options import Settings
 from kvorum.sync.client import Client
@@ -28,7 +27,6 @@ class Connections:
         self._seconds = seconds
         self._prepare = prepare
         self._clients: dict[str, Client] = {}
-        self._timelines: list[Timelines] = []  # those of the clients for the user's endpoints
         self._lock = threading.Lock()
 
     def ask(self, endpoint: str, method: Method, request: bytes) -> bytes:
@@ -50,11 +48,6 @@ class Connections:
             client = self._clients[endpoint] = self._settings.client(endpoint)
         except Failure as failure:  # the address that a member has advertised can be malformed, too
             raise errors.Unreachable(failure.text) from None
-        # Behind a tunnel, an advertised address can lead to a local cluster, which must not get the password.
-        if endpoint in self._settings.endpoints:
-            self._timelines.append(client._channel.timelines)
-        else:
-            client._channel.timelines.advertisers = self._timelines
         return client
 
     def __enter__(self) -> Connections:

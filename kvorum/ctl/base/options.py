@@ -25,6 +25,7 @@ from click.core import ParameterSource
 from kvorum import errors
 from kvorum._client.base import adopt_keys, unmonitored
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
+from kvorum.core.endpoints import parse
 from kvorum.core.hello import KeyRefused
 from kvorum.core.login import Token
 from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, is_native
@@ -69,6 +70,8 @@ class Settings:
     protocols: Protocols = field(default_factory=Protocols)
     _has_named_endpoints: bool = True
     _login_lock: threading.Lock = field(default_factory=threading.Lock)
+    _timeline_ids: dict[int, set[int]] = field(default_factory=dict)
+    """The timelines that the command's clients have met at the user's endpoints, by cluster ID."""
 
     @cached_property
     def _login(self) -> passwords.User | None:
@@ -149,6 +152,9 @@ class Settings:
         except (ValueError, OSError) as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         adopt_keys(client, self._keys)
+        # Behind a tunnel, an advertised address can lead to a local cluster, which must get no password or request.
+        named = [parse([self.protocols.endpoint(one)])[0] for one in endpoints if one in self.endpoints]
+        client._channel.timelines.share(self._timeline_ids, named)
         return unmonitored(client)
 
     @contextmanager

@@ -28,6 +28,13 @@ def connected(listed, timeline):
     return timelines
 
 
+def of_command(named_ids):
+    """A new client of a command whose user has named the tunnel. A member has advertised the other address."""
+    timelines = Timelines([TUNNEL, LOOPBACK])
+    timelines.share(named_ids, [TUNNEL])
+    return timelines
+
+
 def verdict(timelines, address, response):
     try:
         timelines.admit(response, address, address)
@@ -80,6 +87,17 @@ def test_the_same_process_at_its_own_port_shows_that_a_forwarded_cluster_is_loca
     ],
 )
 def test_a_client_for_an_advertised_address_refuses_only_a_twin_of_the_advertising_cluster(response, expected):
-    timelines = Timelines([LOOPBACK])
-    timelines.advertisers = [connected(TUNNEL, OWN), Timelines([REMOTE])]
-    assert verdict(timelines, LOOPBACK, response) == expected
+    named_ids = {}
+    assert verdict(of_command(named_ids), TUNNEL, hello(OWN)) == "used"
+    assert verdict(of_command(named_ids), LOOPBACK, response) == expected
+
+
+def test_a_command_learns_timelines_only_at_the_users_endpoints():
+    named_ids = {}
+    assert verdict(of_command(named_ids), LOOPBACK, hello(OTHER)) == "used"
+    early = of_command(named_ids)
+    assert verdict(early, TUNNEL, hello(NOT_BEGUN)) == "used"
+    early.learn(hello(OWN), TUNNEL)
+    assert verdict(of_command(named_ids), LOOPBACK, hello(OTHER)) == "refused"
+    assert verdict(of_command(named_ids), TUNNEL, hello(OTHER)) == "used"
+    assert verdict(of_command(named_ids), LOOPBACK, hello(OTHER)) == "used"
