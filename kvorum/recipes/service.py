@@ -92,6 +92,12 @@ def log_failure(key: bytes, error: KvorumError, before: KvorumError | None) -> K
     return error
 
 
+def log_recovery(key: bytes, failure: KvorumError | None) -> None:
+    """Log that the instance `key` is registered again, if a failure of that was logged."""
+    if failure is not None:
+        logger.warning("the instance %r is registered again", key)
+
+
 class Instance:
     """One registered instance of a service. Returned by Service.register()."""
 
@@ -120,6 +126,7 @@ class Instance:
         while not self._closed.is_set():
             try:
                 self._register()
+                log_recovery(self.key, failure)
                 if self._closed.is_set():  # close() may have missed this lease
                     run(self._client, end(self._client._keeper, self._lease))
                 return

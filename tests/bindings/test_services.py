@@ -22,6 +22,11 @@ def clients(route, connect, cluster, prefix):
     return [connect(language, cluster.endpoints, namespace=prefix) for language in route.languages]
 
 
+def has_logged(client, root, text):
+    """Whether a line of the client's log has the text, about the instance that is named after its language."""
+    return any(f"{root.decode()}s/{client.language}" in line and text in line for line in client.driver.logged())
+
+
 def pair_of(client, instance):
     pairs = client("get", key=instance["key"])["pairs"]
     return pairs[0] if pairs else None
@@ -106,6 +111,8 @@ def test_an_instance_returns_after_an_outage_unless_it_was_closed_meanwhile(rout
                 closing.answer()
             for instance in refused:
                 assert instance.created.failure().kind == "unavailable"
+            eventually(lambda: all(has_logged(client, prefix, "is not registered") for client in clients))
+        eventually(lambda: all(has_logged(client, prefix, "is registered again") for client in clients))
         expected = {language.encode(): b"" for language in route.languages}
         eventually(lambda: instances(witness, b"s", root=prefix) == expected, what="the open instances alone")
 

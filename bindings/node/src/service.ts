@@ -193,18 +193,19 @@ export class Instance implements AsyncDisposable {
     for (let lastKind: unknown; !signal.aborted;) {
       try {
         this.#registration = await this.#register({ signal });
+        if (lastKind !== undefined) this.#warn("is registered again");
         return void lease.discard();
       } catch (error) {
         const kind = error instanceof KvorumError ? `${error.name} ${error.code}` : messageOf(error);
-        if (kind !== lastKind && !signal.aborted) this.#warn(error);
+        if (kind !== lastKind && !signal.aborted) this.#warn(`is not registered, and tries again: ${messageOf(error)}`);
         lastKind = kind;
         await sleep(RETRY_MILLISECONDS, signal).catch(ignore);
       }
     }
   }
 
-  #warn(error: unknown): void {
+  #warn(what: string): void {
     const key = JSON.stringify(this.key.toString());
-    process.emitWarning(`the instance ${key} is not registered, and tries again: ${messageOf(error)}`, "KvorumWarning");
+    process.emitWarning(`the instance ${key} ${what}`, "KvorumWarning");
   }
 }

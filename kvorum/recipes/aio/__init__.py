@@ -39,7 +39,7 @@ from kvorum.recipes.counter import BaseCounter
 from kvorum.recipes.election import BaseElection, Leader, NotLeading, Observed, leader_in, leader_of, proclaimed_in
 from kvorum.recipes.lock import LockLost
 from kvorum.recipes.queue import abandoning
-from kvorum.recipes.service import RETRY_SECONDS, BaseService, listing, log_failure
+from kvorum.recipes.service import RETRY_SECONDS, BaseService, listing, log_failure, log_recovery
 from kvorum.recipes.writes import end
 from kvorum.txn import Key, to_bytes
 
@@ -272,9 +272,11 @@ class Instance:
         failure = None
         while True:
             try:
-                return await self._register()
+                await self._register()
+                log_recovery(self.key, failure)
+                return
             except ClientClosed:
-                return None
+                return
             except KvorumError as error:
                 failure = log_failure(self.key, error, failure)
                 await asyncio.sleep(RETRY_SECONDS)

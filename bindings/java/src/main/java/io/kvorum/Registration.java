@@ -84,17 +84,23 @@ final class Registration implements Watcher.Sink {
             return;
         }
         attempt(Math.max(timeoutNanos, Calls.INTERNAL_TIMEOUT_NANOS)).whenComplete((done, wrapped) -> {
+            if (wrapped == null && previous != null) {
+                warn("is registered again");
+            }
             if (wrapped == null || isOver()) {
                 return;
             }
             Throwable error = Errors.unwrap(wrapped);
             if (previous == null || previous.getClass() != error.getClass()) {
-                String message = "the instance " + TextFormat.escapeBytes(key.key())
-                        + " is not registered, and tries again: " + error.getMessage();
-                core.loop.callbacks.addListener(() -> Loop.LOG.log(Level.WARNING, message));
+                warn("is not registered, and tries again: " + error.getMessage());
             }
             core.loop.after(RETRY_NANOS, () -> registerAgain(error));
         });
+    }
+
+    private void warn(String what) {
+        String message = "the instance " + TextFormat.escapeBytes(key.key()) + " " + what;
+        core.loop.callbacks.addListener(() -> Loop.LOG.log(Level.WARNING, message));
     }
 
     private void watchAfter(long revision) {
