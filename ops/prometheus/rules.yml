@@ -33,23 +33,27 @@ groups:
         expr: histogram_quantile(0.99, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*kvorum.*"}[5m]))
       - record: instance:kvorum_apply_read_delay_seconds:p90_rate2m
         expr: histogram_quantile(0.9, rate(kvorum_apply_read_delay_seconds_bucket{job=~".*kvorum.*"}[2m]))
+      # Each idle client sends AuthStatus every 2 s, which would hide the failures of the applications' calls.
       - record: instance:grpc_server_handled:rate5m
         expr: |
           sum without (grpc_type, grpc_service, grpc_method, grpc_code) (rate(grpc_server_handled_total{
-            job=~".*kvorum.*", grpc_type="unary"
+            job=~".*kvorum.*", grpc_type="unary", grpc_method!="AuthStatus"
           }[5m]))
       - record: instance:grpc_server_failed:rate5m
         expr: |
           sum without (grpc_type, grpc_service, grpc_method, grpc_code) (rate(grpc_server_handled_total{
-            job=~".*kvorum.*", grpc_type="unary",
+            job=~".*kvorum.*", grpc_type="unary", grpc_method!="AuthStatus",
             grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
           }[5m]))
       - record: instance:kvorum_native_calls:rate5m
-        expr: sum without (type, method, code) (rate(kvorum_native_calls_total{job=~".*kvorum.*", type="unary"}[5m]))
+        expr: |
+          sum without (type, method, code) (rate(kvorum_native_calls_total{
+            job=~".*kvorum.*", type="unary", method!="AuthStatus"
+          }[5m]))
       - record: instance:kvorum_native_calls_failed:rate5m
         expr: |
           sum without (type, method, code) (rate(kvorum_native_calls_total{
-            job=~".*kvorum.*", type="unary",
+            job=~".*kvorum.*", type="unary", method!="AuthStatus",
             code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
           }[5m]))
       - record: instance:etcd_mvcc_db:quota_ratio

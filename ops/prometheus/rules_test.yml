@@ -624,11 +624,13 @@ tests:
               summary: "a of cluster kvorum-etcd is overloaded and rejects 2 requests per second"
               runbook_url: docs/monitoring.md#kvorumoverloaded
 
-  - name: native calls fail, beside much healthy gRPC traffic (a) and beside failing gRPC calls (b)
+  - name: native calls fail, beside much healthy gRPC traffic (a), failing gRPC calls (b) and idle clients
     interval: 1m
     input_series:
       - {series: 'grpc_server_handled_total{job="kvorum-etcd", instance="a", grpc_type="unary", grpc_method="Put", grpc_code="OK"}', values: "0+600000x20"}
       - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="Put", code="OK"}', values: "0+480x20"}
+      - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="AuthStatus", code="OK"}', values: "0+9000x20"}
+      - {series: 'grpc_server_handled_total{job="kvorum-etcd", instance="b", grpc_type="unary", grpc_method="AuthStatus", grpc_code="OK"}', values: "0+9000x20"}
       - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="a", type="unary", method="Put", code="Unavailable"}', values: "0+120x20"}
       - {series: 'grpc_server_handled_total{job="kvorum-etcd", instance="b", grpc_type="unary", grpc_method="Put", grpc_code="Unavailable"}', values: "0+60x20"}
       - {series: 'kvorum_native_calls_total{job="kvorum-etcd", instance="b", type="unary", method="Txn", code="ResourceExhausted"}', values: "0+60x20"}
