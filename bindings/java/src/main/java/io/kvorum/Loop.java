@@ -2,6 +2,8 @@ package io.kvorum;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.lang.System.Logger.Level;
+import java.nio.channels.ClosedChannelException;
 import java.nio.channels.Selector;
 import java.util.ArrayList;
 import java.util.List;
@@ -13,6 +15,7 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import org.zeromq.ZMQ;
+import zmq.ZError;
 
 /**
  * The I/O thread. It owns the sockets and all mutable state of a client, and never runs the application's code.
@@ -62,11 +65,21 @@ final class Loop {
 
     Loop(Executor executor) {
         callbacks = new Callbacks(executor);
+        context.setNotificationExceptionHandler((thread, error) -> logFromJeroMq(error));
         try {
             selector = Selector.open();
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
+    }
+
+    /**
+     * Logs an exception that a thread of JeroMQ has survived, instead of printing it. One is harmless: JeroMQ 0.6.0
+     * signals a socket's last command after queuing it, and the closing socket may have taken it and be gone by then.
+     */
+    private static void logFromJeroMq(Throwable error) {
+        boolean isHarmless = error instanceof ZError.IOException && error.getCause() instanceof ClosedChannelException;
+        LOG.log(isHarmless ? Level.DEBUG : Level.WARNING, "an exception in JeroMQ", error);
     }
 
     static Thread daemon(Runnable task, String name) {

@@ -8,15 +8,21 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.ByteBuffer;
+import java.nio.channels.ClosedChannelException;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import java.util.logging.Logger;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.zeromq.SocketType;
 import org.zeromq.ZMQ;
+import zmq.ZError;
 
 class ConnectionTest implements Connection.Handler {
     private static final int PATIENCE_SECONDS = 20;
@@ -47,6 +53,24 @@ class ConnectionTest implements Connection.Handler {
                 assertEquals(address + ": the node is silent", ending.get(PATIENCE_SECONDS, TimeUnit.SECONDS));
             }
         } finally {
+            loop.execute(loop::stop);
+        }
+    }
+
+    @Test
+    void jeroMqsExceptionsGoToTheLogAndAHarmlessOneIsNoWarning() {
+        List<Throwable> warnings = new CopyOnWriteArrayList<>();
+        Logger log = Logger.getLogger("io.kvorum");
+        Throwable unknown = new IllegalStateException();
+        log.setFilter(record -> !warnings.add(record.getThrown()));
+        loop.launch(() -> { }, () -> { });
+        try {
+            var handler = loop.context.getNotificationExceptionHandler();
+            handler.uncaughtException(Thread.currentThread(), new ZError.IOException(new ClosedChannelException()));
+            handler.uncaughtException(Thread.currentThread(), unknown);
+            assertEquals(List.of(unknown), warnings.stream().filter(Objects::nonNull).toList());
+        } finally {
+            log.setFilter(null);
             loop.execute(loop::stop);
         }
     }
