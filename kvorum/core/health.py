@@ -21,6 +21,7 @@ from kvorum.core.connection import Connection, Phase
 from kvorum.core.endpoints import LEARNER
 from kvorum.core.login import NEVER
 from kvorum.core.probe import movable
+from kvorum.core.watch_outages import WatchOutages
 from kvorum.wire import Method, encode
 
 BEAT_SECONDS = 1.0
@@ -35,7 +36,7 @@ _WRITES = (Method.PUT, Method.DELETE_RANGE, Method.TXN, Method.LEASE_GRANT, Meth
 _LINEARIZABLE_MEMBERS = pb.MemberListRequest(linearizable=True).SerializeToString()
 
 Report = Callable[[bool, str], None]
-"""Gets the new state, and a line for the log. The line is empty at a normal start."""
+"""Gets the state, and a line for the log. The line is empty at a normal start."""
 
 
 class Health:
@@ -49,10 +50,12 @@ class Health:
         """Whether succeeded() has a use for the next response."""
         self.check_id = 0
         """The ID of the check in flight, or 0."""
+        self.watch_outages = WatchOutages()
         self._checked: Connection | None = None  # the connection whose checks have had no success yet
         self._checked_beats = 0
         self._silent_beats = -1  # the first beat only starts the count
         self._lost_at: float | None = None  # when the present outage was reported
+        self._regained_at = -NEVER
         self._member = ""
         self._cause = ""
 
@@ -133,8 +136,13 @@ class Health:
         self._cause = ""
         self._member = f"{connection.name} at {connection.endpoint}" if connection.name else connection.endpoint
         if self.is_connected:
+            for line in self.watch_outages.take(now, self._regained_at):
+                self._report(True, line)
             return
-        line = "" if self._lost_at is None else f"connected to {self._member} after {now - self._lost_at:.1f} s"
+        line = ""
+        if self._lost_at is not None:
+            line = f"connected to {self._member} after {now - self._lost_at:.1f} s"
+            self._regained_at = now
         self._lost_at = None
         self.is_connected = True
         self._report(True, line)

@@ -87,7 +87,7 @@ class WatchChannel:
     Args:
       has_user: the client can log in.
       on_leaderless: called with the ID of a member that has no leader, so that the client's calls leave it too.
-      calls: the channel of the client's calls. Only what it knows about the cluster is used, and its dial limit.
+      calls: the channel of the client's calls. It provides the cluster's identity, the dial limit and the log.
     """
 
     def __init__(
@@ -414,8 +414,12 @@ class WatchChannel:
             self.lost(connection, now, f"belongs to another cluster: {header.cluster_id:x}")
             return False
         if not connection.answered:
-            connection.answered = self._routes.worked(connection, now)
+            self._worked(connection, now)
         return True
+
+    def _worked(self, connection: Connection, now: float) -> None:
+        connection.answered = self._routes.worked(connection, now)
+        self._calls.health.watch_outages.served(connection.endpoint, now)
 
     def _ready(self, connection: Connection, now: float) -> None:
         connection.phase = Phase.READY
@@ -609,7 +613,7 @@ class WatchChannel:
             self._deliver(watch, None)  # tells the client that the watch is created
         else:
             if not connection.answered:
-                connection.answered = self._routes.worked(connection, now)
+                self._worked(connection, now)
             taken = watch.take(response, len(payload))
             if taken is None:
                 return
@@ -753,6 +757,8 @@ class WatchChannel:
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)
+        if self._watches:
+            self._calls.health.watch_outages.lost(connection.endpoint, reason, now)
         self._refusals.endpoints.discard(connection.endpoint)
         self._routes.failed(
             connection.endpoint, now, reason, has_worked=connection.answered, timed_out=connection.timed_out

@@ -11,7 +11,7 @@ from tests.support.relay import Relay
 from tests.system.harness.cluster import eventually
 from tests.timing import upper_bound
 
-LINE = re.compile("lost the connection to|cannot connect to the cluster|connected to")
+LINE = re.compile("lost the connection to|cannot connect to the cluster|connected to|the watches")
 NOTICE_SECONDS = 6
 
 
@@ -151,6 +151,23 @@ def test_c43_a_healthy_client_is_silent_and_one_that_cannot_start_says_so_once(r
             each.lines(2, about=relay.address)
         for each in healthy:
             each.lines(0, about=healthy_relay.address)
+
+
+@pytest.mark.soak
+@pytest.mark.routes("native")
+def test_c43_the_loss_of_only_the_watches_connection_is_logged(route, connect, cluster, prefix):
+    """Java's calls leave the member together with the watches, so it logs an outage of the client."""
+    node = member(cluster, "follower")
+    clients = [Observed(connect(each, [cluster.endpoint(node)], discover=False)) for each in route.languages]
+    watches = [each.client.create("watch", key=prefix) for each in clients]
+    await_all(clients, True)
+    cluster.kill(node, "watch")
+    clients[0].client("put", key=prefix, value=b"")
+    for each, watch in zip(clients, watches, strict=True):
+        watch.events(1)
+        lost, regained = each.lines(2)
+        assert "lost" in lost
+        assert re.search(r"after [\d.]+ s", regained)
 
 
 @pytest.mark.soak

@@ -2,6 +2,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { invalid } from "../arguments";
 import { ClosedError, messageOf } from "../errors";
+import { WatchOutages } from "./watch-outages";
 
 type ConnectionListener = (isConnected: boolean) => unknown;
 
@@ -18,10 +19,12 @@ function warn(message: string): void {
 }
 
 export class ConnectionState {
+  readonly watchOutages = new WatchOutages();
   /** The number of changes so far. It is odd while the client is connected. */
   #changes = 0;
   /** When the present outage was reported. */
   #lostAt?: number;
+  #regainedAt = -Infinity;
   #member = "";
   #isClosed = false;
   readonly #subscriptions = new Set<Subscription>();
@@ -42,9 +45,15 @@ export class ConnectionState {
 
   gain(member: string): void {
     this.#member = member;
-    if (this.#isClosed || this.isConnected) return;
-    if (this.#lostAt !== undefined)
-      warn(`connected to ${member} after ${((performance.now() - this.#lostAt) / 1000).toFixed(1)} s`);
+    if (this.#isClosed) return;
+    if (this.isConnected) {
+      for (const line of this.watchOutages.take(this.#regainedAt)) warn(line);
+      return;
+    }
+    if (this.#lostAt !== undefined) {
+      this.#regainedAt = performance.now();
+      warn(`connected to ${member} after ${((this.#regainedAt - this.#lostAt) / 1000).toFixed(1)} s`);
+    }
     this.#lostAt = undefined;
     this.#change();
   }

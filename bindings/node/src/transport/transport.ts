@@ -30,11 +30,16 @@ export class Transport {
     const ports = new WatchPorts(cluster);
     this.calls = new Channel(cluster, options);
     this.renewals = new Channel(cluster, options, this.calls);
-    this.watches = new Failover(cluster, (target, limit) => {
+    const { watchOutages } = this.calls.health.state;
+    let link: WatchLink | undefined;
+    this.watches = new Failover(cluster, async (target, limit) => {
       this.calls.health.ask();
-      return ports.connect(target, limit);
+      link = await ports.connect(target, limit);
+      watchOutages.served(link.connection.name);
+      return link;
     });
     this.watches.onFailure = (name, error) => {
+      if (link?.connection.load) watchOutages.lost(link.connection.name, error.message);
       if (hasText(error, Text.noLeader)) for (const channel of [this.calls, this.renewals]) channel.avoid(name, error);
     };
   }
