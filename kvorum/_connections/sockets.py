@@ -142,6 +142,11 @@ class Socket:
             return False
         return True
 
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a large response has arrived in part."""
+        return self._chunks.is_incomplete or self._parts.is_incomplete
+
     def receive(self) -> bytes | None:
         """The next batch of responses, or None if nothing has arrived.
 

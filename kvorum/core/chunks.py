@@ -26,6 +26,10 @@ class Chunks:
         self._pieces: list[memoryview] = []
         self._size = 0
 
+    @property
+    def is_incomplete(self) -> bool:
+        return bool(self._pieces)
+
     def join(self, frame: bytes) -> bytes:
         """Return the whole batch for a received frame: the frame itself or, for a last chunk, the joined chunks.
 
@@ -59,6 +63,10 @@ class Parts:
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._replies: dict[int, tuple[int, list[bytes | memoryview]]] = {}  # by ID: the missing bytes, and the pieces
+
+    @property
+    def is_incomplete(self) -> bool:
+        return bool(self._replies)
 
     def join(self, batch: bytes) -> bytes:
         """Take a received batch, and return it unchanged unless it is a part.

@@ -46,6 +46,7 @@ class Connection(Dial):
         "hello_at",
         "hello_due",
         "hello_id",
+        "is_receiving",
         "may_be_etcd",
         "member_id",
         "member_list_due",
@@ -75,6 +76,7 @@ class Connection(Dial):
         self.ready_at = now  # the time of the latest response to Hello, a login or SessionOpen, which calls wait for
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}
+        self.is_receiving = False  # a large response has arrived in part
         self.hello_id = 0
         self.hello_at = float("inf")  # when to repeat Hello, because the node's timeline had not begun
         self.hello_due = False  # Hello is to be repeated, for the list of members

@@ -30,6 +30,8 @@ CHECK_BEATS = 2
 OVERDUE_BEATS = 3
 """The beats after which a member that has not passed a check is left. An election takes less."""
 SILENT_BEATS = CHECK_BEATS + OVERDUE_BEATS
+BYTES_PER_BEAT = 32 << 10
+"""A check waits behind a large request, which gets another beat for so many bytes."""
 NO_QUORUM = "no response that needs a quorum"
 
 _WRITES = (Method.PUT, Method.DELETE_RANGE, Method.TXN, Method.LEASE_GRANT, Method.LEASE_REVOKE)
@@ -77,8 +79,15 @@ class Health:
         self.wants_proof = True
         self._silent_beats += 1
         self._checked_beats += 1
-        if self._silent_beats >= SILENT_BEATS:
+        if self._silent_beats >= SILENT_BEATS and not self._is_transferring():
             self._lose(now, self._cause or "no response")
+
+    def _is_transferring(self) -> bool:
+        """Whether a large request or response on a slow link explains the silence."""
+        if self._checked is None or self._checked.phase is not Phase.READY:
+            return False
+        largest = max((len(call.payload) for call in self._checked.pending.values()), default=0)
+        return self._checked.is_receiving or self._silent_beats < SILENT_BEATS + largest // BYTES_PER_BEAT
 
     def check(self, connection: Connection, new_id: Callable[[], int]) -> None:
         """Queue a check on the current connection, if one is due."""

@@ -171,6 +171,20 @@ def test_c43_the_loss_of_only_the_watches_connection_is_logged(route, connect, c
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
+def test_c43_a_large_request_or_response_on_a_slow_link_is_no_outage(each_language):
+    def case(client, relay, name):
+        observed = Observed(client)
+        observed.await_states(True)
+        relay.bytes_per_second = 100_000
+        client("put", key=name, value=bytes(800_000))
+        client("get", key=name)
+        observed.await_states(True)
+
+    each_language(case)
+
+
+@pytest.mark.soak
 def test_c44_a_listener_that_blocks_delays_no_other(route, connect, cluster, prefix):
     """In asyncio, it would block the event loop."""
     with Relay(cluster.endpoint(0)) as relay:

@@ -45,6 +45,7 @@ export class Connection {
   onFailure?: (error: KvorumError, wasLost: boolean) => void;
   readonly #dealer;
   readonly #exchanges = new Map<number, Exchange>();
+  readonly #reader = new FrameReader();
   #queue: Outgoing[] = [];
   #sending = false;
   #token = "";
@@ -72,6 +73,16 @@ export class Connection {
   /** The number of calls and streams in flight. */
   get load(): number {
     return this.#exchanges.size;
+  }
+
+  /** Whether a large response has arrived in part. */
+  get isReceiving(): boolean {
+    return this.#reader.isIncomplete;
+  }
+
+  /** The size of the largest request in flight. */
+  get largestRequestBytes(): number {
+    return this.#exchanges.values().reduce((largest, { payload }) => Math.max(largest, payload.length), 0);
   }
 
   start(exchange: Exchange): void {
@@ -187,13 +198,12 @@ export class Connection {
   }
 
   async #receive(): Promise<void> {
-    const reader = new FrameReader();
     for await (const frames of this.#dealer) {
       try {
         if (frames.length !== 1) throw new Error("a message with several frames");
         if (frames[0].length) this.#waitingSince = 0;
         let failure: KvorumError | undefined;
-        for (const record of reader.read(frames[0])) failure = this.#dispatch(record) ?? failure;
+        for (const record of this.#reader.read(frames[0])) failure = this.#dispatch(record) ?? failure;
         if (failure) this.abandon(failure);
       } catch (error) {
         this.close(`protocol violation: ${messageOf(error)}`);

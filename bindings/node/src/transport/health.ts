@@ -20,6 +20,9 @@ const BEAT_MILLISECONDS = 1000;
 const CHECK_BEATS = 2;
 /** The beats after which a member that has not passed a check is left. An election takes less. */
 const OVERDUE_BEATS = 3;
+const SILENT_BEATS = CHECK_BEATS + OVERDUE_BEATS;
+/** A check waits behind a large request, which gets another beat for so many bytes. */
+const BYTES_PER_BEAT = 32 << 10;
 const NO_QUORUM = "no response that needs a quorum";
 
 /** The checks of a link that have had no success yet. */
@@ -97,13 +100,21 @@ export class Health {
     this.#silentBeats++;
     if (this.calls.current) this.spare.current?.connection.close("the calls have a connection");
     if (this.#checks) this.#leaveIfOverdue(this.#checks);
-    if (this.#silentBeats >= CHECK_BEATS + OVERDUE_BEATS) {
+    if (this.#silentBeats >= SILENT_BEATS && !this.#isTransferring()) {
       this.#proven = undefined;
       this.state.lose(this.#cause || messageOf(this.calls.lastError ?? this.spare.lastError ?? "no response"));
     }
     if (this.#silentBeats < CHECK_BEATS && this.state.isConnected) return;
     if (this.#link) this.#check(this.#link);
     else if (this.#silentBeats % CHECK_BEATS === 0 && !this.calls.isDialing) this.#search();
+  }
+
+  /** Whether a large request or response on a slow link explains the silence. */
+  #isTransferring(): boolean {
+    const connection = this.#link?.connection;
+    if (!connection) return false;
+    const extraBeats = Math.floor(connection.largestRequestBytes / BYTES_PER_BEAT);
+    return connection.isReceiving || this.#silentBeats < SILENT_BEATS + extraBeats;
   }
 
   /** Calls in flight may be what delays the check, and have their own limits. */

@@ -65,6 +65,11 @@ export class FrameReader {
   #pieces: Uint8Array[] = [];
   #replies = new Map<number, { missing: number; pieces: Uint8Array[] }>();
 
+  /** Whether a large response has arrived in part. */
+  get isIncomplete(): boolean {
+    return this.#pieces.length > 0 || this.#replies.size > 0;
+  }
+
   read(frame: Buffer): WireRecord[] {
     const records = this.#joinChunks(frame);
     return records.length === 1 && records[0].kind === Kind.Part ? this.#joinParts(records[0]) : records;

@@ -123,6 +123,11 @@ final class Connection {
         });
     }
 
+    /** Whether a large response has arrived in part. */
+    boolean isReceiving() {
+        return !chunks.isEmpty() || parts.isIncomplete();
+    }
+
     /** How long the dial has waited for the ZeroMQ greeting. */
     long greetingNanos() {
         return (greetedAt > 0 ? greetedAt : loop.now()) - dialedAt;

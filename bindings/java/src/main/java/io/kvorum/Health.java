@@ -14,6 +14,9 @@ final class Health {
     private static final int CHECK_BEATS = 2;
     /** The beats after which a member that has not passed a check is left. An election takes less. */
     private static final int OVERDUE_BEATS = 3;
+    private static final int SILENT_BEATS = CHECK_BEATS + OVERDUE_BEATS;
+    /** A check waits behind a large request, which gets another beat for so many bytes. */
+    private static final int BYTES_PER_BEAT = 32 << 10;
     private static final String NO_QUORUM = "no response that needs a quorum";
 
     final ConnectionState state;
@@ -79,7 +82,7 @@ final class Health {
             lose(link, NO_QUORUM);
             calls.leave(link, false);
         }
-        if (silentBeats >= CHECK_BEATS + OVERDUE_BEATS) {
+        if (silentBeats >= SILENT_BEATS && (link == null || !isTransferring(link))) {
             state.lose(cause != null ? cause : calls.obstacle != null ? calls.obstacle.getMessage() : "no response");
         }
         checkDue |= silentBeats >= CHECK_BEATS || !state.isConnected();
@@ -87,6 +90,12 @@ final class Health {
         if (calls.readyLink() == null && !isDialing && silentBeats % CHECK_BEATS == 0) {
             scout.search();
         }
+    }
+
+    /** Whether a large request or response on a slow link explains the silence. */
+    private boolean isTransferring(Link link) {
+        int largest = link.inFlight.values().stream().mapToInt(call -> call.payload.length).max().orElse(0);
+        return link.connection.isReceiving() || silentBeats < SILENT_BEATS + largest / BYTES_PER_BEAT;
     }
 
     /** Sends the check if one is due: a linearizable read that needs no login. */

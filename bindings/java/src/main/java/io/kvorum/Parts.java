@@ -10,6 +10,10 @@ import java.util.Map;
 final class Parts {
     private final Map<Long, ByteBuffer> replies = new HashMap<>();
 
+    boolean isIncomplete() {
+        return !replies.isEmpty();
+    }
+
     /** Returns the batch itself or, for a part, the reply that it completes, if any. */
     List<WireRecord> join(List<WireRecord> batch) {
         if (batch.size() != 1 || batch.get(0).kind() != WireRecord.PART) {
