@@ -153,10 +153,13 @@ final class Health {
 
     /** Reports that the link for calls is lost or left, and looks for another member at once. */
     void lose(Link link, String reason) {
-        if (state.isConnected()) {
-            state.lose(reason.replace(link.member.address + ": ", ""));
-            reconnect();
+        if (!state.isConnected()) {
+            return;
         }
+        if (!link.hasFailedWatches) {
+            state.lose(reason.replace(link.member.address + ": ", ""));
+        }
+        reconnect();
     }
 
     private void prove(Link link) {

@@ -18,6 +18,8 @@ final class Link {
     final int turn;
     final Connection connection;
     final Map<Long, Call<?>> inFlight = new LinkedHashMap<>();
+    /** Whether the watches could not start at this member. Leaving it is then an attempt, and no loss. */
+    boolean hasFailedWatches;
     long bytesInFlight;
     /** Null until the node has responded. */
     HelloResponse hello;

@@ -308,6 +308,7 @@ final class Watches implements Connection.Handler {
         if (waiting.isEmpty()) {
             return;
         }
+        link.hasFailedWatches = !established;
         if (ended.wasLost) {
             calls.leave(link, true);
         } else {
