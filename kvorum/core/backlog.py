@@ -12,7 +12,7 @@ from random import Random
 
 from kvorum import errors
 from kvorum.core import backoff
-from kvorum.core.call import Call
+from kvorum.core.call import Call, note_error
 from kvorum.core.login import NEVER
 from kvorum.core.session import ambiguous
 from kvorum.errors import KvorumError
@@ -64,7 +64,7 @@ class Backlog:
         if when + needs >= call.deadline and not call.in_doubt:
             self.finish(call, error)
             return
-        call.note_error(error)
+        note_error(call, error)
         call.attempts = min(call.attempts + 1, 16)
         self.retries.append((when, call))
         self.retry_at = min(self.retry_at, when)

@@ -95,7 +95,8 @@ class Call:
         self.error: KvorumError | None = None
         self.waiter: Any = None  # the lock on which a thread of the synchronous client waits
 
-    def note_error(self, error: KvorumError) -> None:
-        """Keep the error to report if no further attempt is made. A call that was cancelled keeps its own."""
-        if not self.finished:
-            self.error = error
+
+def note_error(call: Call, error: KvorumError) -> None:
+    """Keep the error to report if no further attempt is made. A call that was cancelled keeps its own."""
+    if not call.finished:
+        call.error = error

@@ -50,7 +50,7 @@ from google.protobuf.message import DecodeError
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.backlog import Backlog
-from kvorum.core.call import Call
+from kvorum.core.call import Call, note_error
 from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
 from kvorum.core.dialer import Dialer
 from kvorum.core.discovery import Discovery
@@ -699,7 +699,7 @@ class Channel:
             self._backlog.fail_all(refusal)
         except errors.TooManyRequests as refusal:  # the node is healthy; do not retry at another one at once
             for call in self.outbox:
-                call.note_error(refusal)  # reported if the deadline passes before the next attempt
+                note_error(call, refusal)  # reported if the deadline passes before the next attempt
         except KvorumError as error:
             self._suspect(connection, now, error)
         self._set_wake()

@@ -11,7 +11,7 @@ import re
 
 from kvorum import errors
 from kvorum.core.backlog import Backlog
-from kvorum.core.call import Call
+from kvorum.core.call import Call, note_error
 from kvorum.core.connection import Connection
 from kvorum.core.login import Login, needs_login, renews
 from kvorum.core.session import Session
@@ -146,7 +146,7 @@ class RetryPolicy:
             self._backlog.retry(call, error, now)
         else:
             call.renewed = True
-            call.note_error(error)
+            note_error(call, error)
             self._backlog.outbox.append(call)
 
 
