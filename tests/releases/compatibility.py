@@ -52,6 +52,7 @@ REMOVED = {
     r".*:(Events|Responses)\.take\(.*": "`Responses.take()`",
     r".*:Call\.(again|begun|notify|parked|tries) .*": "`Call.again`, `begun`, `notify`, `parked`, `tries`",
     r"^kvorum\.core\.api:describe\(.*": "`kvorum.core.api.describe()`",
+    r"^CurveOptions\.serverKey: string$": "`CurveOptions.serverKey`",
     r"^message AuthRules\b.*": "`AuthRules`",
 }
 """The deliberate breaks since RELEASE. A key is a regular expression for what the recorded lines lose: whole lines, or
