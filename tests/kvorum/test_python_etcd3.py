@@ -80,7 +80,7 @@ def test_help_shows_the_parameters_of_every_method(owner: str) -> None:
     with kvorum.client() as client:
         instance = {"sync": client, "aio": kvorum.aio.client(), "pipeline": Pipeline(client)}[owner]
         builders = {name: getattr(module, name) for module in (api, auth) for name in module.__all__}
-        generated = [name for name, member in vars(type(instance)).items() if callable(member) and name in builders]
+        generated = [name for name in builders if inspect.isfunction(getattr(type(instance), name, None))]
         assert len(generated) >= 13
         for name in generated:
             expected = inspect.signature(builders[name]).parameters
@@ -88,7 +88,8 @@ def test_help_shows_the_parameters_of_every_method(owner: str) -> None:
         shown = pydoc.plain(pydoc.render_doc(instance.put))  # type: ignore[attr-defined]
         shown = shown.replace("'", "")  # before Python 3.14, annotations are quoted
         assert re.search(r"put\(\s*key: Key,\s+value: Key", shown)
-        assert ("-> Pending[pb.PutResponse]" if owner == "pipeline" else "-> pb.PutResponse") in shown
+        returns = {"sync": "{}", "aio": "Coroutine[Any, Any, {}]", "pipeline": "Pending[{}]"}[owner]
+        assert f"-> {returns.format('pb.PutResponse')}" in shown
 
 
 def test_lock_returns_the_recipe_of_each_client() -> None:
