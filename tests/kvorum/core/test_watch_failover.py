@@ -12,7 +12,7 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._client.steps import Pause, Steps, WatchOnce
+from kvorum._client.steps import CallDeadline, Pause, Steps, WatchOnce
 from kvorum.core.api import Request
 from kvorum.core.endpoints import BACKOFF_MAX
 from kvorum.core.watch import State, Watch
@@ -105,11 +105,23 @@ def found(revision: int, *created: int) -> pb.RangeResponse:
 NO_KEEPER: Any = None
 
 
+def without_deadlines(steps):
+    """The same steps for a client without a timeout, which answers each CallDeadline itself."""
+    step = next(steps)
+    while True:
+        try:
+            answer = math.inf if isinstance(step, CallDeadline) else (yield step)
+        except errors.KvorumError as error:
+            step = steps.throw(error)
+        else:
+            step = steps.send(answer)
+
+
 def waiting(lease: Any, until: float) -> Steps[int]:
     """The wait of an entry that was created at revision 5."""
     entry = QueueEntry(NO_KEEPER, b"q/", lease.ttl, lease)
     entry.key, entry.revision = b"q/1", 5
-    return entry._wait(until)
+    return without_deadlines(entry._wait(until))
 
 
 def compact_during_wait(steps: Steps[Any]) -> None:
