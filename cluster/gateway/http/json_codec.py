@@ -108,6 +108,7 @@ _WRITERS: dict[int, Any] = {
     FieldDescriptor.TYPE_BOOL: lambda field, value: "true" if value else "false",
     FieldDescriptor.TYPE_INT64: lambda field, value: f'"{value}"',
     FieldDescriptor.TYPE_UINT64: lambda field, value: f'"{value}"',
+    FieldDescriptor.TYPE_FIXED64: lambda field, value: f'"{value}"',
     FieldDescriptor.TYPE_INT32: lambda field, value: str(value),
     FieldDescriptor.TYPE_DOUBLE: lambda field, value: repr(value),
     FieldDescriptor.TYPE_UINT32: lambda field, value: str(value),

@@ -8,9 +8,10 @@ from contextlib import suppress
 import pytest
 from google.protobuf import json_format
 from google.protobuf.message import Message
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
+from cluster.gateway.http import json_codec
 from cluster.gateway.http.json_codec import BadJson, JsonSplitter, message_of, quoted, text_of
 from kvorum import etcd_pb2 as pb
 
@@ -47,6 +48,7 @@ MESSAGES = st.one_of(
 
 
 @given(MESSAGES)
+@example(pb.HelloResponse(timeline=pb.Timeline(id=(1 << 64) - 1)))
 def test_messages_are_written_as_protobufs_json_in_field_order(message: Message) -> None:
     wanted = json_format.MessageToDict(message, preserving_proto_field_name=True)
     assert json.loads(text_of(message)) == wanted
@@ -164,3 +166,9 @@ def test_the_splitter_counts_incomplete_bytes_and_refuses_other_values() -> None
     assert next(several) == b"{}", "what stands before a mistake is still heard"
     with pytest.raises(BadJson, match="invalid character 'x' looking for beginning of value"):
         next(several)
+
+
+def test_every_field_of_the_protocol_can_be_written():
+    """A type without a writer would end the gateway at the first response that has such a field."""
+    fields = [field for message in pb.DESCRIPTOR.message_types_by_name.values() for field in message.fields]
+    assert [field.full_name for field in fields if field.type not in json_codec._WRITERS] == []
