@@ -45,7 +45,9 @@ def test_the_watch_process_serves_the_connection_also_after_apply_has_gone(conte
     socket, response = passed_socket(lambda: connected(context, cluster))
     status = cluster.request(0, Method.STATUS, pb.StatusRequest())
     header = pb.ResponseHeader(cluster_id=status.header.cluster_id, member_id=status.header.member_id)
-    assert response == pb.HelloResponse(header=header, protocol=wire.PROTOCOL, watches=True)
+    timeline = cluster.request(0, Method.HELLO, pb.HelloRequest(protocol=wire.PROTOCOL)).timeline
+    assert timeline.id
+    assert response == pb.HelloResponse(header=header, protocol=wire.PROTOCOL, watches=True, timeline=timeline)
     assert not create_watch(socket, b"key").canceled
     cluster.kill(0, "apply")
     with kvorum.client(cluster.endpoint(0), timeout=20.0) as client:
