@@ -53,6 +53,7 @@ def test_a_slow_sweep(tmp_path: Path, protocol: str, frozen: bool) -> None:
         failpoints.unlink()
         for command in commands:
             _, err = command.communicate(timeout=HANG_SECONDS)
-            assert (command.returncode, bool(err)) == (int(frozen), frozen), err
+            complaints = [line for line in err.splitlines() if not line.startswith(b"Progress after ")]
+            assert (command.returncode, bool(complaints)) == (int(frozen), frozen), err
         cluster.resume()
         assert start("defrag").wait(HANG_SECONDS) == 0
