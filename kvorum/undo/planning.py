@@ -47,6 +47,8 @@ class Target:
     """
     reverted: Revisions | None = None
     """The revisions to take back, if only chosen ones are. `revision` then is the one before the first of them."""
+    only_deletions: bool = False
+    """Whether the puts of `reverted` stay. It is for temporary plans without a backup, so encode() omits it."""
 
     def encode(self) -> str:
         """The selected keys and the reverted revisions as a text, which the plan file stores as Head.prefix.

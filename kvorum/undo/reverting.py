@@ -68,7 +68,7 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
                 if in_cluster := chosen.spans[len(archived) :]:
                     seen: set[int] = set()
                     for part in parts:
-                        seen |= yield from _replay(net_changes, part, Revisions(in_cluster))
+                        seen |= yield from _replay(net_changes, part, Revisions(in_cluster), target.only_deletions)
                     if parts != [target.keys]:  # the user may read only some of the keys
                         _refuse_hidden(chosen, seen)
                 yield from _add_rows(file, planner, iter(net_changes), chosen, header.revision)
@@ -125,8 +125,8 @@ def _is_written(pair: Difference) -> bool:
     return pair.old is None or pair.new is None or pair.old.mod_revision != pair.new.mod_revision or differs(pair)
 
 
-def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int]]:
-    """Add to `found` what the chosen revisions have changed in `keys`, as a watch reports it.
+def _replay(found: Effects, keys: Selection, chosen: Revisions, only_deletions: bool) -> Steps[set[int]]:
+    """Add to `found` what the chosen revisions have changed in `keys`, or only deleted, as a watch reports it.
 
     Returns the chosen revisions that have written any of the keys. Each watch is used for one response, so long gaps
     between the chosen revisions are not read.
@@ -139,6 +139,8 @@ def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int
         options: WatchOptions = {"start_revision": revision, "prev_kv": True}
         if not keys.exact:
             options["range_end"] = end
+        if only_deletions:
+            options["filters"] = ["noput"]
         response = yield WatchOnce(start, monotonic() + seconds, options, requests_progress=True)
         if response is None:  # a timeout: the read raises if the cluster is unreachable
             yield from newest(start)

@@ -55,13 +55,14 @@ class Review:
     """A plan that was shown to the user, and the state of its execution.
 
     `reverted` are the revisions that an undo takes back. `moment` is the time of the first of them, or of the revision
-    to which the undo returns.
+    to which the undo returns. With `only_deletions`, the puts of those revisions stay.
     """
 
     plan: Plan
     keys: Selection
     reverted: Revisions | None = None
     moment: float | None = None
+    only_deletions: bool = False
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     made_at: float = field(default_factory=time.time)
     epoch: Hashable = None
@@ -89,7 +90,7 @@ class Review:
     def parameters(self) -> dict[str, Any]:
         """The URL parameters that make the same plan again."""
         target = {"change": self.reverted} if self.reverted else {"rev": self.plan.revision}
-        return {**parameters_of(self.keys), **target}
+        return {**parameters_of(self.keys), **target, "deletions": int(self.only_deletions)}
 
     def apply(self, shared: Console, skip_conflicts: bool) -> None:
         def note(done: int, total: int) -> None:
