@@ -107,7 +107,9 @@ def timeline() -> str:
 @pages.get("/moment")
 def moment() -> ResponseReturnValue:
     """Redirect to the listing of a prefix as it was at the revision or time in the parameter `at`. The prefix comes in
-    hexadecimal, in the parameter `encoded`, because an HTML form cannot hold arbitrary bytes."""
+    hexadecimal, in the parameter `encoded`, because an HTML form cannot hold arbitrary bytes. With the parameter
+    `text`, it redirects to a search instead."""
+    destination = partial(link, "search.results" if raw("text") else "keys.level", text=raw("text"))
     try:
         prefix = bytes.fromhex(raw("encoded").decode())
     except ValueError:
@@ -115,7 +117,7 @@ def moment() -> ResponseReturnValue:
     text = raw("at").decode(errors="replace").strip()
     digits = text.replace(",", "")
     if not text or (digits.isascii() and digits.isdigit()):
-        return redirect(link("keys.level", prefix=prefix, rev=digits))
+        return redirect(destination(prefix=prefix, rev=digits))
     require_kvorum("Finding the revision of a time")
     try:
         seconds = times.parse(text)
@@ -124,7 +126,7 @@ def moment() -> ResponseReturnValue:
     if seconds > time.time():
         abort(400, f"{text!r} is in the future.")
     steps = moments.revision_at(seconds, "as a number", logging.getLogger("kvorum").warning, has_archive=False)
-    return redirect(link("keys.level", prefix=prefix, rev=run(console().client, steps), at=int(seconds)))
+    return redirect(destination(prefix=prefix, rev=run(console().client, steps), at=int(seconds)))
 
 
 @pages.route("/undo", methods=["GET", "POST"])

@@ -59,6 +59,25 @@ def home() -> ResponseReturnValue:
     return redirect(link("keys.level"))
 
 
+@pages.get("/jump")
+def jump() -> ResponseReturnValue:
+    """Redirect to the page that the form of parts.tools() asks for.
+
+    A form cannot hold arbitrary bytes. So it also sends the page's own prefix in hexadecimal, as `encoded`, which
+    applies unless the user has changed the text that was `shown`.
+    """
+    try:
+        prefix = bytes.fromhex(raw("encoded").decode()) if raw("prefix") == raw("shown") else raw("prefix")
+    except ValueError:
+        abort(400, "The parameter encoded must be hexadecimal.")
+    text = b"" if raw("browse") else raw("text")
+    if raw("at"):
+        return redirect(link("history.moment", encoded=prefix.hex(), at=raw("at"), text=text))
+    if text:
+        return redirect(link("search.results", prefix=prefix, text=text))
+    return redirect(link("history.timeline" if raw("page") == b"history.timeline" else "keys.level", prefix=prefix))
+
+
 @pages.get("/keys")
 def level() -> str:
     shared = console()

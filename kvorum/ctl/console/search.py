@@ -35,9 +35,8 @@ def results() -> str:
     searched), `from` (the next key), and the running totals `searched` and `found`.
     """
     text = raw("text")
+    prefix = raw("prefix")
     try:
-        # The search form sends the prefix in hexadecimal, as `encoded`, because a form cannot hold arbitrary bytes.
-        prefix = bytes.fromhex(raw("encoded").decode()) or raw("prefix")
         pattern = Pattern(text, ignore_case=True)
     except ValueError as error:
         abort(400, f"Cannot search: {error}.")
