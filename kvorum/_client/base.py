@@ -130,6 +130,11 @@ def connection_of(client: BaseClient) -> Connection | None:
     return client._channel.current
 
 
+def failures_of(client: BaseClient) -> str:
+    """Each endpoint whose last attempt has failed, with the reason, in one line."""
+    return client._channel.endpoints.reasons()
+
+
 def login_of(client: BaseClient) -> Login | None:
     """The state of the client's login, or None if it has no user."""
     return client._channel.login

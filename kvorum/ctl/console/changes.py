@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import quote
 
 from flask import Blueprint, abort, redirect, render_template, request
 from flask.typing import ResponseReturnValue
@@ -11,8 +13,8 @@ from flask.typing import ResponseReturnValue
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import run
-from kvorum.ctl.console import editor, review
-from kvorum.ctl.console.context import console, link, number, raw, selection
+from kvorum.ctl.console import editor, problems, review
+from kvorum.ctl.console.context import console, link, number, raw, selection, with_failover
 from kvorum.ctl.console.deleting import DeletionPlan
 from kvorum.ctl.kv import editing
 from kvorum.ctl.values import view
@@ -37,10 +39,22 @@ class Draft:
     """Whether the key had a lease at the mod revision `base`. If saving then finds that the key has changed and has no
     lease, the editor warns the user of the loss."""
     lost_lease: bool = False
+    may_be_saved: bool = False
+    """Whether an earlier attempt to save has had an unknown outcome."""
 
     def page(self, **more: Any) -> str:
         name = request.form.get("name", "")
-        return render_template("edit.html", prefix=raw("prefix"), name=name, **vars(self), **more)
+        return render_template("edit.html", prefix=raw("prefix"), name=name, draft=_draft_name(), **vars(self), **more)
+
+
+def _draft_name() -> str:
+    """The name under which the browser keeps the unsaved text (static/editor.js). A submitted form keeps its name."""
+    shared = console()
+    return request.form.get("draft") or _digest(shared.identity, shared.user, raw("key"), raw("prefix"))
+
+
+def _digest(*parts: object) -> str:
+    return hashlib.sha256(repr(parts).encode()).hexdigest()
 
 
 def _present(key: bytes) -> pb.KeyValue:
@@ -51,7 +65,8 @@ def _present(key: bytes) -> pb.KeyValue:
 @pages.get("/edit")
 def edit() -> str:
     kv = _present(raw("key")) if raw("key") else pb.KeyValue()
-    return Draft(kv.key, kv.mod_revision, *editor.editable(kv.value), has_lease=bool(kv.lease)).page()
+    draft = Draft(kv.key, kv.mod_revision, *editor.editable(kv.value), has_lease=bool(kv.lease))
+    return draft.page(version=_digest(kv.mod_revision, kv.value))
 
 
 @pages.post("/edit")
@@ -66,6 +81,7 @@ def save() -> ResponseReturnValue:
     if form not in editor.FORMS or wanted not in editor.FORMS:
         abort(400, "The form of the value is unknown.")
     draft = Draft(raw("key"), number("base"), request.form["value"], form, bool(raw("leased")), bool(raw("lost")))
+    draft.may_be_saved = bool(raw("unsure"))
     try:
         value = editor.edited(draft.text, form)
     except ValueError:
@@ -78,21 +94,27 @@ def save() -> ResponseReturnValue:
     try:
         return _save(draft, value)
     except errors.KvorumError as error:
-        outcome = "The value may have been saved" if isinstance(error, errors.Ambiguous) else "Nothing was saved"
-        return draft.page(problem=f"{outcome}: {error.text}."), 403 if isinstance(error, errors.Refused) else 503
+        failure = problems.explain(error)
+        return draft.page(failure=failure), failure.status
 
 
 def _save(draft: Draft, value: bytes) -> ResponseReturnValue:
     """Write the value and redirect to the key's page. It shows the editor again instead if the key has changed since
     `draft.base`, or if valid JSON would become invalid and the user has not confirmed that."""
     key = draft.key or raw("prefix") + request.form.get("name", "").encode()
+    # Read first: an outage then usually ends the attempt before it has an unknown outcome.
+    present = with_failover(lambda: _present(key))
+    if draft.may_be_saved and present.mod_revision > draft.base and present.value == value:
+        return _saved(key, present.mod_revision)
     # The button "Save invalid JSON" sends the field `invalid`.
-    if draft.base and "invalid" not in request.form:
-        present = _present(key)
-        if present.mod_revision == draft.base and (reason := editor.broken_json(present.value, value)):
-            return draft.page(broken_json=reason), 409
+    checks_json = present.mod_revision == draft.base and "invalid" not in request.form
+    if checks_json and (reason := editor.broken_json(present.value, value)):
+        return draft.page(broken_json=reason), 409
     try:
-        run(console().client, editing.save(key, value, draft.base))
+        revision = run(console().client, editing.save(key, value, draft.base))
+    except errors.Ambiguous:
+        draft.may_be_saved = True
+        raise
     except editing.Changed as conflict:
         # Base the draft on the other writer's version, so that saving it again overwrites that version.
         theirs = _present(key)
@@ -102,8 +124,13 @@ def _save(draft: Draft, value: bytes) -> ResponseReturnValue:
             return again.page(conflict=conflict.text), 409
         lines = difference(theirs.value, value)
         return again.page(conflict=conflict.text, theirs=view.shown(theirs.value), lines=lines), 409
+    return _saved(key, revision)
+
+
+def _saved(key: bytes, revision: int) -> ResponseReturnValue:
+    """Redirect to the page of a key that was saved at `revision`. The fragment makes the browser remove its draft."""
     console().throttle.clear()
-    return redirect(link("keys.one", key=key, saved=1), 303)
+    return redirect(f"{link('keys.one', key=key, saved=revision)}#saved-{quote(_draft_name())}", 303)
 
 
 @pages.route("/delete", methods=["GET", "POST"])

@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl, quote, urlencode
 
 from flask import abort, current_app, g, request, url_for
 
+from kvorum import errors
 from kvorum._client.base import connection_of
 from kvorum.ctl.console.sampler import Sampler
 from kvorum.ctl.console.throttle import Throttle
@@ -25,6 +26,10 @@ class Console:
     endpoints: str
     user: str
     read_only: bool
+    command: str = "kvorumctl"
+    """The command line that reaches this cluster, without a subcommand."""
+    identity: str = ""
+    """Tells this cluster from others, and stays the same when the console is restarted."""
     throttle: Throttle = field(default_factory=Throttle)
     seen_instances: set[str] = field(default_factory=set)
 
@@ -40,6 +45,21 @@ class NeedsKvorum(Exception):
 def console() -> Console:
     shared: Console = current_app.extensions["console"]
     return shared
+
+
+def with_failover[T](read: Callable[[], T]) -> T:
+    """Call `read`, and once more if it has timed out and the client has turned to another member.
+
+    A frozen member keeps its connection open, so the client may leave it only when a request times out.
+    """
+    client = console().client
+    via = client.via
+    try:
+        return read()
+    except errors.DeadlineExceeded:
+        if client.via == via:
+            raise
+    return read()
 
 
 class Epoch(NamedTuple):

@@ -54,7 +54,8 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
         listener = stack.enter_context(_listen(port))
         client = stack.enter_context(settings.connected())
         sampler = None
-        if not is_etcd(client.hello()):
+        hello = client.hello()
+        if not is_etcd(hello):
             connections = stack.enter_context(Connections(settings, min(SURVEY_SECONDS_MAX, settings.command_timeout)))
             surveyor = Surveyor(connections.ask, settings.endpoints, changes=CHANGES, callers=True)
             sampler = stack.enter_context(Sampler(surveyor))
@@ -63,7 +64,10 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
         secret = secrets.token_urlsafe(24)
         origin = f"http://127.0.0.1:{listener.getsockname()[1]}"
         url = f"{origin}/{secret}/"
-        application = Ticket(app.create(Console(client, sampler, endpoints, user, read_only), secret), url)
+        # Clusters with equal settings have equal IDs, and etcd and 0.8.0 report no timeline.
+        identity = f"{hello.header.cluster_id} {hello.timeline.id or endpoints}"
+        console = Console(client, sampler, endpoints, user, read_only, advice.command(), identity)
+        application = Ticket(app.create(console, secret), url)
         logging.getLogger("waitress.queue").setLevel(logging.ERROR)  # in an outage, it would warn of each request
         server = create_server(
             application, sockets=[listener], threads=THREADS, max_request_body_size=app.REQUEST_BYTES_MAX

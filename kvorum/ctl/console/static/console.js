@@ -52,7 +52,9 @@ async function refresh(live) {
   }
   if (Date.now() < pressedUntil) return; // a click is lost if its target moves or is replaced
   const fresh = page.querySelector("#live");
-  if (response.status === 503) return markOld("The cluster is unavailable.");
+  if (response.status === 503 && !live.matches("[data-outage]")) {
+    return markOld(`${page.querySelector("h2").textContent} (${page.querySelector("#detail").textContent}).`);
+  }
   if (!page.querySelector("main")) return markOld("The console has a new address. Open the one that it has printed.");
   if (!fresh || fresh.dataset.status !== live.dataset.status) return location.reload();
   const selection = getSelection();
@@ -132,5 +134,10 @@ for (const name of ["pointerdown", "pointermove", "pointerup", "pointercancel"])
 }
 for (const name of ["keydown", "pointermove", "pointerdown", "visibilitychange"]) {
   document.addEventListener(name, () => (usedAt = Date.now()));
+}
+// The editor has saved the draft with this name (editor.js).
+if (location.hash.startsWith("#saved-")) {
+  sessionStorage.removeItem(location.hash.slice("#saved-".length));
+  history.replaceState(null, "", location.search);
 }
 setInterval(tick, 200);
