@@ -39,6 +39,8 @@ _SECTIONS = {
         "put": "kv.commands:put",
         "get": "kv.commands:get",
         "del": "kv.commands:delete",
+        "copy": "copying.commands:copy",
+        "move": "copying.commands:move",
         "edit": "kv.edit:edit",
         "txn": "kv.commands:txn_command",
         "watch": "kv.watch:watch",

@@ -30,7 +30,7 @@ from kvorum.undo import batches, leases
 from kvorum.undo.plan_file import UNWRITTEN, WRITTEN, Head, PlanFile, Row
 from kvorum.undo.planning import warn
 from kvorum.undo.reading import LOOKUP_KEYS, Merge, Stream, look_up, newest
-from kvorum.undo.results import Conflict, UndoError, name
+from kvorum.undo.results import Conflict, Difference, UndoError, name
 from kvorum.undo.selection import Selection
 
 HISTORY_SECONDS = 2.0
@@ -158,7 +158,7 @@ class Applier:
             return False
         except (errors.TooManyOps, errors.RequestTooLarge, errors.ExaminesTooMuch) as error:
             file.update(pending=None)
-            if len(batch) == 1:
+            if len(batch) == self._limits.together:
                 raise UndoError(f"cannot write {name(batch[0].key)}: {error.text}") from error
             self._limits = self._limits._replace(operations=len(batch) // 2)  # this member has lower limits
             return False
@@ -272,18 +272,17 @@ class Applier:
                 for row in islice(rows, 1000)
             ] or None
 
-        planned_keys = (row.key for row in self._file.rows())
+        def only_planned() -> Steps[list[Difference]]:
+            """The next page of the plan's rows, each with its present key. The rows may be in any order."""
+            page = (yield from expected()) or []
+            present = yield from look_up([kv.key for kv in page], revision, keys_only=True)
+            return [Difference(old.key, old, new) for old, new in zip(page, present, strict=True)]
 
-        def only_planned() -> Steps[list[pb.KeyValue] | None]:
-            if not (keys := list(islice(planned_keys, 1000))):
-                return None
-            return list(filter(None, (yield from look_up(keys, revision, keys_only=True))))
-
-        whole_range = Stream(self._start, self._end, revision, keys_only=True).page
-        merge = Merge(expected, only_planned if self._only_planned else whole_range)
+        whole_range = Merge(expected, Stream(self._start, self._end, revision, keys_only=True).page).page
+        next_pairs = only_planned if self._only_planned else whole_range
         absent = pb.KeyValue()
         expired = 0  # the lease that was last found ended, which saves a request for each of its further keys
-        while pairs := (yield from merge.page()):
+        while pairs := (yield from next_pairs()):
             for key, planned, found in pairs:
                 old, new = planned or absent, found or absent
                 if old.mod_revision == new.mod_revision or old.version:

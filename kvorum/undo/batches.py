@@ -7,6 +7,7 @@ which yields requests and gets their responses (kvorum._client.steps).
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import batched
 from typing import NamedTuple
 
 from kvorum import errors, txn
@@ -27,6 +28,8 @@ KEY_COST_BYTES = 512
 class Limits(NamedTuple):
     operations: int
     request_bytes: int
+    together: int = 1
+    """The rows come in groups of this size, each of which must be written by one transaction."""
 
 
 def operation(row: Row, value: bytes) -> pb.RequestOp:
@@ -84,16 +87,21 @@ def pack(rows: Iterable[Row], limits: Limits) -> Iterator[list[Row]]:
     batch: list[Row] = []
     size = 0
     examined = 0
-    for row in rows:
-        cost = 2 * (row.stored_bytes + KEY_COST_BYTES)
-        size = size + row.request_bytes
-        examined = examined + cost
-        if batch and (len(batch) >= limits.operations or size > limits.request_bytes or examined > EXAMINED_BYTES_MAX):
+    operations = limits.operations - limits.together  # the longest batch that has room for another group
+    for group in batched(rows, limits.together, strict=True):
+        group_size = 0
+        cost = 0
+        for row in group:
+            group_size += row.request_bytes
+            cost += 2 * (row.stored_bytes + KEY_COST_BYTES)
+        size += group_size
+        examined += cost
+        if batch and (len(batch) > operations or size > limits.request_bytes or examined > EXAMINED_BYTES_MAX):
             yield batch
             batch = []
-            size = row.request_bytes
+            size = group_size
             examined = cost
-        batch.append(row)
+        batch += group
     if batch:
         yield batch
 

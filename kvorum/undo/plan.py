@@ -133,8 +133,10 @@ class LeasedWrites(NamedTuple):
 class BasePlan:
     """The state and the steps of a Plan, shared by the synchronous and the asyncio version."""
 
+    _file_type = PlanFile
+
     def __init__(self, state_file: Path | None) -> None:
-        self._file = PlanFile(state_file)
+        self._file = self._file_type(state_file)
         self._limits = batches.Limits(1, 0)
         self._guarded = Guarded(b"", b"")
         self._finished = False
@@ -191,7 +193,7 @@ class BasePlan:
 
     def _find_limits(self, readable_key: bytes, request_bytes: int) -> Steps[None]:
         operations = yield from batches.operations_max(readable_key, self.remaining)
-        self._limits = batches.Limits(operations, request_bytes)
+        self._limits = self._limits._replace(operations=operations, request_bytes=request_bytes)
 
     def _check_transactions(self, *, check_writes: bool = True) -> Steps[None]:
         """Count the transactions that remain. With `check_writes`, first check that the user may make them."""
@@ -276,6 +278,11 @@ class BasePlan:
     def _keys(self) -> Selection:
         """A selection that includes every key of the plan."""
         return Selection.decode(self._head.prefix)
+
+    @property
+    def _reverted_parts(self) -> list[Selection]:
+        """The selections of the undos that take back the plan's writes, in the order in which to run them."""
+        return [self._keys]
 
     def _unwritten_keys(self) -> Iterator[bytes]:
         return (row.key for row in self._file.unwritten())

@@ -19,7 +19,7 @@ _SEPARATOR = b"/"
 
 def parts_of(keys: Selection) -> Steps[list[Selection]]:
     """The disjoint parts of a selection that the user may read. Raises PermissionDenied if there is none."""
-    if (yield from _is_readable(keys)):
+    if (yield from is_readable(keys)):
         return [keys]
     parts = [] if keys.exact else (yield from _parts_below(keys.key))
     if not parts:
@@ -27,7 +27,7 @@ def parts_of(keys: Selection) -> Steps[list[Selection]]:
     return parts
 
 
-def _is_readable(keys: Selection) -> Steps[bool]:
+def is_readable(keys: Selection) -> Steps[bool]:
     try:
         yield api.transaction(failure=[pb.RequestOp(request_range=_request(keys))])  # checked, but never executed
     except errors.PermissionDenied:
@@ -64,9 +64,9 @@ def _parts_around(child: bytes, prefix: bytes) -> Steps[list[Selection]]:
     If the user may read all keys that start with `child`, the part is the shortest prefix of `child` for which that
     holds. Otherwise a folder is searched recursively, and a key becomes a part by itself.
     """
-    if (yield from _is_readable(Selection(child))):
+    if (yield from is_readable(Selection(child))):
         length = len(prefix) + 1
-        while length < len(child) and not (yield from _is_readable(Selection(child[:length]))):
+        while length < len(child) and not (yield from is_readable(Selection(child[:length]))):
             length += 1
         return [Selection(child[:length])]
     if child != prefix and child.endswith(_SEPARATOR):

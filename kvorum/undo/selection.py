@@ -30,14 +30,18 @@ class Selection:
     def start(self) -> bytes:
         return self.range[0]
 
+    @property
+    def has_separator(self) -> bool:
+        """Whether `key` is empty or ends with a separator: any ASCII character other than a letter or a digit."""
+        last = self.key[-1:]
+        return last.isascii() and not last.isalnum()
+
     def neighbours(self, selected: Iterable[bytes]) -> Iterator[bytes]:
         """Those of the `selected` keys that only a missing slash has selected, as the prefix prod selects products/1.
 
-        The keys prod and prod/url are no neighbours. A prefix that ends with a separator has none. A separator is any
-        ASCII character other than a letter or a digit.
+        The keys prod and prod/url are no neighbours. A prefix that ends with a separator has none.
         """
-        last = self.key[-1:]
-        if self.exact or (last.isascii() and not last.isalnum()):
+        if self.exact or self.has_separator:
             return iter(())
         folder = self.key + b"/"
         return (key for key in selected if key != self.key and not key.startswith(folder))

@@ -142,6 +142,11 @@ def _has_archive(world, out):
     )
 
 
+def _colors(world):
+    """The color at the source and at the destination of a copy or a move."""
+    return world.color(), world.ours.get("new/color")[0]
+
+
 def _has_test_keys(world, out):
     return world.ours.get_prefix_response("applied/", count_only=True).count
 
@@ -160,6 +165,8 @@ RECIPES = {
         "import new.yaml --prefix app/ --prune --yes",
         lambda world, out: (world.color(), world.ours.get("app/old")[0]) == (b"green", None),
     ),
+    "copy": Recipe("copy --prefix app/ new/ --yes", lambda world, out: _colors(world) == (b"red", b"red")),
+    "move": Recipe("move --prefix app/ new/ --yes", lambda world, out: _colors(world) == (None, b"red")),
     "history": Recipe("history --prefix app/ --rev {revision}", prints("app/"), prints_values=True),
     "diff": Recipe("diff --prefix app/ --from {revision}", prints("red"), prints_values=True),
     "undo": Recipe(

@@ -1,4 +1,4 @@
-"""What undo and import share at the terminal: they show a plan, ask, apply it, and report.
+"""What undo, import, copy and move share at the terminal: they show a plan, ask, apply it, and report.
 
 Values may be secret, and the output of a job goes to its log. So they are shown only to a person, with --diff, or with
 -w json on the command line.
@@ -64,10 +64,18 @@ state_file_option = click.option(
     metavar="FILE",
     help="Keep the plan and the progress here.  [default: a file in ~/.local/state/kvorum/]",
 )
+conflict_file_option = click.option(
+    "--state-file",
+    metavar="FILE",
+    help="Record a conflict in FILE.conflict.  [default: a file in ~/.local/state/kvorum/]",
+)
+restart_conflict_option = click.option(
+    "--restart", is_flag=True, help="With --skip-conflicts: overwrite the changes that stopped the last run."
+)
 
 
 class Wording(NamedTuple):
-    """The words in which the messages of undo and import differ.
+    """The words in which the messages of the commands differ.
 
     `command` is the command's name, and `activity` the label of its progress bar. `reasons` maps each action that skips
     a key, such as "conflict", to the explanation that is printed.
@@ -296,9 +304,12 @@ def revert_of(plan: Plan) -> Revert:
             f"command's change after revision {plan.base_revision}, `undo --revision` takes that back."
         )
     if written := plan.written_revisions:
-        keys = plan._keys
-        force = any(keys.neighbours(plan._written_keys()))
-        command = revert_command(Revisions.of(written), keys, has_leases=plan._has_written_leased_keys, force=force)
+        commands = []
+        for keys in plan._reverted_parts:
+            force = any(keys.neighbours(key for key in plan._written_keys() if key.startswith(keys.key)))
+            has_leases = plan._has_written_leased_keys
+            commands.append(revert_command(Revisions.of(written), keys, has_leases=has_leases, force=force))
+        command = " && ".join(commands)
         lines.append(f"To revert {'the other writes' if lines else 'this'}, run:\n  {command}")
     return Revert(command, "\n".join(lines))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from functools import partial
 
 import click
 
@@ -13,6 +14,7 @@ from kvorum._shared.cli import progress, times
 from kvorum._shared.overview.addresses import is_etcd
 from kvorum._shared.printable import printable
 from kvorum.ctl.base import advice, plans
+from kvorum.ctl.base.conflict_record import ConflictRecord
 from kvorum.ctl.base.errors import Exit, Failure, note, warn
 from kvorum.ctl.base.key_selection import SelectingCommand, prefix_words, selection
 from kvorum.ctl.base.mistaken_prefix import refuse_neighbours
@@ -22,7 +24,6 @@ from kvorum.ctl.base.parameter_types import Bytes
 from kvorum.ctl.base.plans import key_count
 from kvorum.ctl.files import plan_checks, reading
 from kvorum.ctl.files.exporting import Export
-from kvorum.ctl.files.import_conflict import ConflictRecord
 from kvorum.ctl.files.importing import ImportPlan, Wanted
 from kvorum.ctl.files.tree import FileError
 from kvorum.ctl.files.writing import FORMATS
@@ -125,12 +126,8 @@ def export(
     "keeps the lease.  [default: skip]",
 )
 @plans.skip_conflicts_option
-@click.option(
-    "--state-file",
-    metavar="FILE",
-    help="Record a conflict in FILE.conflict.  [default: a file in ~/.local/state/kvorum/]",
-)
-@click.option("--restart", is_flag=True, help="With --skip-conflicts: overwrite the changes that stopped the last run.")
+@plans.conflict_file_option
+@plans.restart_conflict_option
 @with_settings
 def import_keys(
     settings: Settings,
@@ -183,7 +180,7 @@ def import_keys(
         # For --exit-code. `withheld` counts the file's keys that stay unwritten because they have a live lease. This
         # comes before skip_changes(), so that the keys that it skips still count as differences.
         differs = plan.remaining or plan.withheld
-        record = ConflictRecord(plan, wanted, state_file)
+        record = ConflictRecord(plan, "import", wanted.keys, state_file)
         if skip_conflicts and not restart:
             with progress.clock("Looking for conflicts"):
                 record.skip_changes()
@@ -280,8 +277,9 @@ def _apply(
     A conflict is saved in `record`. Raises Failure if keys of the file were skipped because they have a live lease.
     """
     resume = "To resume it, repeat the command"
+    save = partial(record.save, effect="overwrites that change", way_round="make it in the file too")
     if has_undo:
-        plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=record.save)
+        plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=save)
         revert = plans.revert_of(plan)
         plans.print_result(out, plan, revert.text, with_values=with_values, undo=revert.command)
     else:
@@ -290,10 +288,10 @@ def _apply(
         resume += f". {way_back}"
 
         def after_conflict(conflict: Conflict) -> str:
-            return f"{record.save(conflict)} {way_back}."
+            return f"{save(conflict)} {way_back}."
 
         plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=after_conflict, has_undo=False)
-        revert_text = f"`undo` needs kvorum. This prints the keys as they were:\n  {command}"
+        revert_text = f"This prints the keys as they were:\n  {command}"
         plans.print_result(out, plan, revert_text, with_values=with_values)
     record.remove()
     if plan.withheld:

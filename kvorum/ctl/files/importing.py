@@ -11,7 +11,6 @@ their responses (kvorum._client.steps).
 from __future__ import annotations
 
 import hashlib
-import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
@@ -19,10 +18,9 @@ from itertools import islice
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum._client.interfaces import SyncClient
 from kvorum._client.steps import Steps, run
-from kvorum.core import api
-from kvorum.undo import Plan, batches, planning
+from kvorum.ctl.base.temporary_plan import TemporaryPlan
+from kvorum.undo import batches, planning
 from kvorum.undo.applying import Guarded
 from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, Row
 from kvorum.undo.reading import LOOKUP_KEYS, Merge, Pages, Stream, look_up, newest
@@ -90,11 +88,8 @@ class Wanted:
         return page
 
 
-class ImportPlan(Plan):
-    """The plan of an import. Its `source` is a checksum of the imported data, and its target `revision` is 0."""
-
-    def __init__(self, client: SyncClient) -> None:
-        super().__init__(client, None)
+class ImportPlan(TemporaryPlan):
+    """The plan of an import."""
 
     def prepare(self, wanted: Wanted, *, dry_run: bool = False) -> None:
         """Make the plan, by comparing the file with the cluster. After an error, the plan is closed.
@@ -112,32 +107,8 @@ class ImportPlan(Plan):
         """The number of the file's keys that are not written because they have a live lease."""
         return self._file.count("action = 'lease-live' AND request_bytes")
 
-    @property
-    def cluster_id(self) -> int:
-        return self._head.cluster_id
-
     def pruned_keys(self) -> Iterator[bytes]:
         return (row.key for row in self._file.rows("action = 'delete'"))
-
-    def skip_changes_after(self, revision: int, known_key: bytes) -> None:
-        """Make the plan skip, as conflicts, the keys that were written or deleted after `revision`.
-
-        `known_key` is a key that is known to have changed. It is skipped even if the history no longer shows that.
-        """
-        run(self._client, self._skip_changes_after(revision, known_key))
-
-    def _skip_changes_after(self, revision: int, known_key: bytes) -> Steps[None]:
-        changed = [row for row in self._file.unwritten() if row.mod_revision > revision or row.key == known_key]
-        # A key that is missing now has been deleted since if it existed at `revision`.
-        absent = self._file.rows("action = 'create'")
-        try:
-            while rows := list(islice(absent, _PAGE_KEYS)):
-                earlier = yield from look_up([row.key for row in rows], revision, keys_only=True)
-                changed += [row for row, kv in zip(rows, earlier, strict=True) if kv is not None]
-        except errors.Compacted, errors.FutureRevision:
-            planning.warn(f"the cluster no longer has revision {revision}, so keys deleted since can be created again")
-        self._file.update(row._replace(action="conflict") for row in changed)
-        yield from self._check_transactions(check_writes=False)
 
     def _prepare_import(self, wanted: Wanted, dry_run: bool = False) -> Steps[None]:
         """Make the plan, find the cluster's request limits, and check that every write fits.
@@ -146,37 +117,14 @@ class ImportPlan(Plan):
         """
         self._guarded = wanted.guarded
         yield from self._make(wanted)
-        request_bytes = yield from self._request_bytes()
-        yield from self._find_limits(wanted.start, request_bytes)
-        hello: pb.HelloResponse = yield api.hello()
-        if not hello.request_bytes_max:  # etcd does not report its limit
-            yield from self._find_raised_limit()
+        reported_bytes = yield from self._find_request_limits(wanted.start)
         if row := self._largest_oversized():
-            limit = hello.request_bytes_max or "lower"
+            limit = reported_bytes or "lower"
             raise UndoError(
                 f"the key {name(row.key)} needs a transaction of {row.request_bytes} bytes, but the "
                 f"cluster's --max-request-bytes is {limit}. Nothing was written"
             )
         yield from self._check_transactions(check_writes=not dry_run)
-
-    def _largest_oversized(self) -> Row | None:
-        rows = self._file.rows(f"action IN {WRITES} AND request_bytes > {self._limits.request_bytes}")
-        return max(rows, key=lambda row: row.request_bytes, default=None)
-
-    def _find_raised_limit(self) -> Steps[None]:
-        """Find out whether etcd accepts larger requests than by default, and raise the plan's limit.
-
-        Tries the size of the largest write, and then doubles the size for as long as that saves transactions.
-        """
-        unlimited = batches.pack(self._file.unwritten(), self._limits._replace(request_bytes=sys.maxsize))
-        # The size of the largest transaction if only the other limits applied. A higher limit would save nothing.
-        useful_bytes = max((sum(row.request_bytes for row in batch) for batch in unlimited), default=0)
-        while self._limits.request_bytes < useful_bytes:
-            largest = self._largest_oversized()
-            size = largest.request_bytes if largest else min(2 * self._limits.request_bytes, useful_bytes)
-            if not (yield from batches.accepts(next(self._file.unwritten()).key, size)):
-                return
-            self._limits = self._limits._replace(request_bytes=size)
 
     def _make(self, wanted: Wanted) -> Steps[None]:
         """Fill the plan file by comparing `wanted` with the newest revision. Starts again if that gets compacted."""

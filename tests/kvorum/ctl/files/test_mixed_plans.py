@@ -1,4 +1,5 @@
-"""Random imports and reverts, with interruptions and other writers: nothing changes that a plan did not list.
+"""Random imports, copies, moves and reverts, with interruptions and other writers: nothing changes that a plan did not
+list.
 
 Trial drives the plans. CommandTrial drives the commands, and follows the reverts and remedies that they print.
 """
@@ -25,12 +26,15 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import Step
 from kvorum.ctl.base.options import Settings
+from kvorum.ctl.copying.planning import TransferPlan
+from kvorum.ctl.copying.transfer import MissingSource, Transfer
 from kvorum.ctl.files.importing import ImportPlan, Wanted
 from kvorum.ctl.main import main
 from kvorum.undo import Conflict, plan_undo
 from kvorum.undo.plan import BasePlan
 from kvorum.undo.plan_file import WRITES
 from kvorum.undo.revisions import Revisions
+from kvorum.undo.selection import Selection
 from tests.kvorum.undo.world import Copy, World, is_write
 
 KEYS = [folder + name for folder in (b"app/", b"stock/", b"web/") for name in (b"", b"1", b"2", b"\xff")]
@@ -44,6 +48,9 @@ RARE = {
     "alternated",
     "settled",
     "repeated",
+    "copied",
+    "moved",
+    "move skipped a late conflict",
 }
 
 
@@ -52,7 +59,7 @@ class Trial:
         self.random = Random(seed)
         self.path = path
         self.seen = seen
-        self.world = World(self.random.choice([1, 2, 5]), 2000)
+        self.world = World(self.random.choice([1, 2, 3, 5]), 2000)
         self.world.intercept = self.intercept
         self.others = self.random.choice([0, 0.03, 0.15])
         self.printed: list[list[int]] = []
@@ -86,8 +93,45 @@ class Trial:
 
     def run(self) -> None:
         self.world.put(KEYS[0])
-        for _ in range(10):
-            self.random.choice([self.import_keys, self.revert, self.revert, self.write_as_another])()
+        for _ in range(14):
+            self.random.choice([self.import_keys, self.transfer, self.revert, self.revert, self.write_as_another])()
+
+    def transfer(self) -> None:
+        random = self.random
+        world = self.world
+        exact = random.random() < 0.2
+        source, destination = random.sample(KEYS if exact else [b"app/", b"stock/", b"web/"], 2)
+        is_move = world.operations > 1 and random.random() < 0.7
+        transfer = Transfer(Selection(source, exact), destination, is_move, random.random() < 0.6, force=True)
+        plan = TransferPlan(None, transfer)
+        try:
+            world.run(plan._prepare_transfer())
+        except MissingSource:
+            plan.close()
+            return
+        base = world.states[plan.base_revision]
+        pairs = {
+            key: destination + key[len(source) :]
+            for key in base
+            if key == source or (not exact and key.startswith(source))
+        }
+        expected = {}
+        for old, new in pairs.items():
+            is_equal = new in base and base[new].value == base[old].value
+            if new in base and not is_equal and not transfer.overwrite:
+                expected[new] = ("conflict", b"")
+            elif is_move or not is_equal:
+                expected[new] = ("update" if new in base else "create", base[old].value)
+                expected |= {old: ("delete", b"")} if is_move else {}
+        assert {one.key: (one.action, one.value) for one in plan.changes()} == expected
+        self.apply(plan, None)
+        for revision in world.own:
+            touched = self.touched(revision)
+            self.seen["moved" if is_move else "copied"] += 1
+            for old, new in pairs.items():
+                assert (old in touched) == (is_move and new in touched), "a source goes with its destination's write"
+                if is_move and new in touched:
+                    assert self.value(new, revision) == self.value(old, revision - 1)
 
     def import_keys(self) -> None:
         random = self.random
@@ -165,6 +209,8 @@ class Trial:
             try:
                 world.apply(plan, skip_conflicts="conflict" in plan.counts or self.random.random() < 0.5)
                 assert not plan.remaining
+                if isinstance(plan, TransferPlan) and plan.transfer.is_move and plan.transfer.overwrite:
+                    self.seen["move skipped a late conflict"] += "conflict" in plan.counts
                 break
             except Conflict, KeyboardInterrupt, errors.TimedOut:
                 if reopen is None or self.random.random() < 0.3:
