@@ -18,6 +18,7 @@ from kvorum._shared.manual import RUNBOOK
 from kvorum._shared.overview import links, setup, thresholds, way_back
 from kvorum._shared.overview.not_ready import NOT_READY
 from kvorum._shared.overview.survey import Seen, Survey
+from kvorum._shared.plural import count_of
 
 
 class Problem(NamedTuple):
@@ -363,7 +364,7 @@ def _certificates(survey: Survey) -> Iterator[Problem]:
             days = (ends - now) / 86400
             if ends - now < min(thresholds.CERTIFICATE_SECONDS, thresholds.CERTIFICATE_SHARE * (ends - begins)):
                 if days >= 1:
-                    what = f"expires in {days:.0f} days"
+                    what = f"expires in {count_of(round(days), 'day')}"
                 elif days > 0:
                     what = "expires today"
                 else:

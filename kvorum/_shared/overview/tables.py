@@ -14,6 +14,7 @@ from kvorum._shared.overview.callers import Rates, busiest_callers
 from kvorum._shared.overview.diagnosis import Problem, disk_free, lag, problems, size
 from kvorum._shared.overview.quorum import spare_voters
 from kvorum._shared.overview.survey import Seen, Survey
+from kvorum._shared.plural import count_of
 from kvorum._shared.printable import printable
 from kvorum.errors import Code
 
@@ -135,7 +136,7 @@ def _title(now: Survey) -> str:
     leader = now.leader
     term = max((status.raftTerm for _, status in now.answering), default=0)
     led = f"leader {leader.name} (term {term})" if leader else "NO LEADER"
-    return f"Cluster {now.cluster_id:x}   {len(now.members)} members   {led}   revision {now.revision}"
+    return f"Cluster {now.cluster_id:x}   {count_of(len(now.members), 'member')}   {led}   revision {now.revision}"
 
 
 def _facts(now: Survey, changes: Sequence[Change]) -> list[str]:
@@ -147,10 +148,8 @@ def _facts(now: Survey, changes: Sequence[Change]) -> list[str]:
     metrics = newest.now.metrics
     puts, deletes = (newest.per_second(f"etcd_mvcc_{what}_total") for what in ("put", "delete"))
     watchers = sum(change.now.metrics.get("etcd_debugging_mvcc_watcher_total", 0.0) for change in up)
-    return [
-        f"{number(puts)} puts/s   {number(deletes)} deletes/s   "
-        f"{number(metrics.get('kvorum_leases'))} leases   {number(watchers)} watchers"
-    ]
+    leases = count_of(int(metrics["kvorum_leases"]), "lease") if "kvorum_leases" in metrics else "- leases"
+    return [f"{number(puts)} puts/s   {number(deletes)} deletes/s   {leases}   {count_of(int(watchers), 'watcher')}"]
 
 
 def _tolerance(now: Survey) -> str:
@@ -247,7 +246,7 @@ def _prefixes(now: Survey, show: Callable[[bytes], str]) -> Table:
     found = prefix_changes(now)
     total = sum(each.count for each in found)
     rows = [(show(each.prefix), f"{each.count / total:.0%}") for each in found[:PREFIXES_MAX]]
-    return Table(("BUSIEST PREFIXES", f"OF THE LAST {total} CHANGES"), rows)
+    return Table(("BUSIEST PREFIXES", f"OF THE LAST {total} CHANGES" if total != 1 else "OF THE LAST CHANGE"), rows)
 
 
 def _callers(title: str, rates: Sequence[Rates], total: float) -> Table:

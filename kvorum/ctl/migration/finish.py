@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.plural import count_of
 from kvorum.ctl.migration.copier import Copier, Stop
 from kvorum.ctl.migration.pages import Keys, Pages, same
 from kvorum.results import Event, PutEvent
@@ -122,7 +123,8 @@ def finish(
             continue
         if report.differences:
             named = ", ".join(report.differences[:NAMED_MAX]) + (", ..." if report.differences[NAMED_MAX:] else "")
-            raise Stop(f"the clusters have {len(report.differences)} differences: {named}. --overwrite removes them")
+            count = count_of(len(report.differences), "difference")
+            raise Stop(f"the clusters have {count}: {named}. --overwrite removes them")
         copier.finish()
         return report
 

@@ -15,6 +15,7 @@ import click
 
 from kvorum import errors
 from kvorum._shared.cli import progress
+from kvorum._shared.plural import count_of
 from kvorum.core.client_urls import Tls
 from kvorum.core.hello import KeyRefused
 from kvorum.ctl.base import plans
@@ -161,7 +162,7 @@ def migrate(
         with progress.status("Holding the leases") as display:
             with _until_ctrl_c():
                 for report in reports:
-                    found = f"{report.keys:,} keys, {report.leases:,} leases, hash {report.hash}"
+                    found = f"{count_of(report.keys, 'key')}, {count_of(report.leases, 'lease')}, hash {report.hash}"
                     display.print(f"Equal at revision {report.revision}: {found}")
                 if leases:
                     _hold(leases, hold, display)
@@ -278,7 +279,7 @@ def _hold(leases: list[Leases], seconds: float, display: progress.Status) -> Non
             display.print(error.text)
         if len(_expired(leases)) > reported:
             reported = len(_expired(leases))
-            display.print(f"{reported:,} leases have expired at the target, with their keys")
+            display.print(f"The target has deleted the keys of {count_of(reported, 'expired lease')}")
         time.sleep(min(left, STEP_SECONDS))
 
 
@@ -304,12 +305,13 @@ def _release(leases: list[Leases], display: progress.Status) -> None:
                 raise Failure(Exit.ERROR, text) from None
             time.sleep(RETRY_SECONDS)
     if revoked := {id for group in leases for id in group.revoked}:
-        display.print(f"Clients of the target have revoked {len(revoked):,} leases")
+        display.print(f"Clients of the target have revoked {count_of(len(revoked), 'lease')}")
     if ids := _expired(leases):
         listed = ", ".join(f"{id:x}" for id in ids[:NAMED_MAX]) + (", ..." if ids[NAMED_MAX:] else "")
+        subject, its = ("1 lease was", "its") if len(ids) == 1 else (f"{len(ids):,} leases were", "their")
         raise Failure(
             Exit.ERROR,
-            f"{len(ids):,} leases were not renewed in time, and the target has deleted their keys: {listed}. If no "
+            f"{subject} not renewed in time, and the target has deleted {its} keys: {listed}. If no "
             "client has moved yet, delete this migration's key under kvorum/migration/ in the target, and run the "
             "command again with --overwrite",
         )

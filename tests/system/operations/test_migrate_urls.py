@@ -149,7 +149,7 @@ def test_there_and_back(
                 at_etcd("put", "other", "2")
                 at_etcd("compaction", "7")
             await_value(client, "other", b"2")
-        assert "2 keys, 1 leases" in finish(cluster, *forward)
+        assert "2 keys, 1 lease," in finish(cluster, *forward)
         assert client.get("leased")[1].lease_id == int(lease, 16)
 
         new_lease = client.lease_grant(600).ID

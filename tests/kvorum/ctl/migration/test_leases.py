@@ -119,7 +119,7 @@ def test_a_target_that_stops_responding_fails_the_hold(migration: Migration) -> 
 def test_a_client_that_has_moved_may_revoke_its_lease(migration: Migration) -> None:
     migration.during_hold = lambda pause: pause == 3 and migration.target.store.revoke(7)
     code, text = migration.run()
-    assert (code, migration.kept, "have revoked 1 leases" in text) == (0, COUNT - 1, True)
+    assert (code, migration.kept, "have revoked 1 lease\n" in text) == (0, COUNT - 1, True)
 
 
 def test_a_lease_that_is_lost_just_before_the_end_is_copied_again(migration: Migration) -> None:
