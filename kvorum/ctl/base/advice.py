@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import re
+import os
 import shlex
 import sys
 from pathlib import Path
@@ -10,7 +10,8 @@ from pathlib import Path
 import click
 
 from kvorum._shared.printable import printable
-from kvorum.ctl.base.options import given_flags
+from kvorum.core.client_urls import TLS_SCHEMES
+from kvorum.ctl.base.options import Settings, given_flags
 
 _CONNECTION = (
     "endpoints", "user", "password_file", "cacert", "cert", "key", "insecure_transport", "insecure_skip_tls_verify",
@@ -24,6 +25,42 @@ def command(*words: str | bytes) -> str:
     Settings from the environment still apply in that shell, so they are not repeated.
     """
     return " ".join(map(quoted, [_program(), *_connection_flags(), *words]))
+
+
+def standalone(settings: Settings) -> str:
+    """The beginning of a kvorumctl command line that reaches the connected cluster from any shell and directory.
+
+    Unlike command(), it also has the settings from the environment, and absolute paths. The command asks for a
+    password, unless that comes from a file. Other secrets have placeholders.
+    """
+    protocols = settings.protocols
+    program = _program()
+    endpoints = ",".join(map(protocols.shown, settings.endpoints))
+    words = [os.path.abspath(program) if os.sep in program else program, f"--endpoints={endpoints}"]
+    files = {"curve-server-key": settings.curve_server_key, "curve-client-key": settings.curve_client_key}
+    # As flags, TLS settings would rule out a native port, which they do not as variables.
+    if protocols.requires_tls or any(protocols._address(one).startswith(TLS_SCHEMES) for one in settings.endpoints):
+        tls = protocols.options.tls
+        files |= {"cacert": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file}
+        if not tls.verify:
+            words.append("--insecure-skip-tls-verify")
+        elif protocols.has_tls and not (tls.ca_file or tls.cert_file):
+            words.append("--insecure-transport=false")
+    words += [f"--{flag}={os.path.abspath(path)}" for flag, path in files.items() if path]
+    return " ".join(map(quoted, [*words, *_login_flags(settings)]))
+
+
+def _login_flags(settings: Settings) -> list[str]:
+    if settings.auth_jwt_token:
+        return ["--auth-jwt-token=TOKEN"]
+    name = settings.user if settings.password else settings.user.partition(":")[0]
+    if not name:
+        return []
+    if ":" in name:  # only with --password is a colon part of the name
+        return [f"--user={name}", "--password=PASSWORD"]
+    if name == settings.user and not settings.password and os.path.isfile(settings.password_file):
+        return [f"--user={name}", f"--password-file={os.path.abspath(settings.password_file)}"]
+    return [f"--user={name}"]
 
 
 def _program() -> str:
@@ -65,4 +102,12 @@ def quoted(word: str | bytes) -> str:
     text = raw.decode(errors="surrogateescape")
     if text.isprintable():
         return shlex.quote(text)
-    return "$'" + re.sub("'", r"\\'", printable(raw)) + "'"
+    return "$'" + "".join(map(_escaped, text)) + "'"
+
+
+def _escaped(char: str) -> str:
+    r"""A character for $'...'. It avoids the form \uNNNN, which a shell reads only in a UTF-8 locale."""
+    if char == "'":
+        return r"\'"
+    raw = char.encode(errors="surrogateescape")
+    return printable(raw) if char.isascii() or char.isprintable() else "".join(f"\\x{byte:02x}" for byte in raw)
