@@ -15,7 +15,7 @@ from kvorum._shared.cli import times
 from kvorum._shared.overview import look
 from kvorum._shared.overview.diagnosis import size
 from kvorum._shared.printable import printable
-from kvorum.ctl.console import changes, cluster, context, history, keys, leases, problems, search
+from kvorum.ctl.console import changes, cluster, context, copying, history, keys, leases, problems, search
 from kvorum.ctl.console.context import Console, NeedsKvorum
 from kvorum.ctl.console.guard import Guard
 from kvorum.ctl.values import view
@@ -34,7 +34,7 @@ def create(console: Console, secret: str) -> Guard:
     app = _Application(__name__)
     app.extensions["console"] = console
     app.config.update(MAX_CONTENT_LENGTH=REQUEST_BYTES_MAX, MAX_FORM_MEMORY_SIZE=REQUEST_BYTES_MAX)
-    for module in keys, search, changes, history, cluster, leases:
+    for module in keys, search, changes, copying, history, cluster, leases:
         app.register_blueprint(module.pages)
     app.add_url_rule("/look.css", "look", lambda: Response(look.STYLE, mimetype="text/css"))
     for kind in errors.KvorumError, NeedsKvorum, HTTPException:

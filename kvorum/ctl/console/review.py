@@ -1,11 +1,10 @@
-"""The page that reviews a deletion or an undo. The plan is kept, so that what the user has seen is what is applied.
+"""The page that reviews a deletion, a copy, a move or an undo. The plan is kept, so that what was shown is applied.
 
     shown ──confirm──▶ running ──▶ done
                         ▲   └────▶ stopped ─┐
                         └──────confirm──────┘
 
-A *plan* (kvorum.undo) lists the writes that the deletion or undo would make. The user sees it first, and then confirms
-it.
+A *plan* (kvorum.undo) lists the writes that the action would make. The user sees it first, and then confirms it.
 
 An *epoch* is a value that changes whenever the cluster may have been restored (kvorum.ctl.console.context).
 
@@ -30,6 +29,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum._client.steps import run
 from kvorum.ctl.console.context import Console, console, epoch, folder_of, link, parameters_of, raw
 from kvorum.ctl.console.deleting import DeletionPlan
+from kvorum.ctl.copying.planning import TransferPlan
+from kvorum.ctl.copying.transfer import Transfer
 from kvorum.ctl.values.difference import Row, difference
 from kvorum.undo import Change, Conflict, Plan
 from kvorum.undo.plan_file import WRITES
@@ -78,17 +79,27 @@ class Review:
         return isinstance(self.plan, DeletionPlan)
 
     @property
+    def transfer(self) -> Transfer | None:
+        """What is asked for, if the plan is a copy or a move. `keys` then are its source."""
+        return self.plan.transfer if isinstance(self.plan, TransferPlan) else None
+
+    @property
     def is_running(self) -> bool:
         return self.worker is not None and self.worker.is_alive()
 
     @property
     def neighbour(self) -> bytes | None:
         """The first key that the plan changes only because its prefix lacks a slash, or None."""
+        if self.transfer:  # its form has asked about that
+            return None
         return next(self.keys.neighbours(self.plan._unwritten_keys()), None)
 
     @property
     def parameters(self) -> dict[str, Any]:
         """The URL parameters that make the same plan again."""
+        if transfer := self.transfer:
+            options = {"overwrite": int(transfer.overwrite), "force": int(transfer.force)}
+            return {**parameters_of(self.keys), "to": transfer.destination, **options}
         target = {"change": self.reverted} if self.reverted else {"rev": self.plan.revision}
         return {**parameters_of(self.keys), **target, "deletions": int(self.only_deletions)}
 
@@ -245,8 +256,13 @@ def _outcome(review: Review) -> str:
     keys = review.keys
     counts = plan.counts
     count = sum(counts.get(action, 0) for action in WRITES)
-    notice: dict[str, Any] = {f"undo_{name}": value for name, value in parameters_of(keys).items()}
+    notice: dict[str, Any] = {f"undo_{name}": value for name, value in parameters_of(plan._keys).items()}
     notice.update(skipped=sum(counts.values()) - count, applied=1, written=_undoable(plan))
+    if isinstance(plan, TransferPlan):
+        target = plan.transfer.target
+        notice["moved" if plan.transfer.is_move else "copied"] = count - counts.get("delete", 0)
+        page = "keys.one" if target.exact else "keys.level"
+        return link(page, **parameters_of(target), newcomer=plan.newcomer, **notice)
     if review.is_deletion:
         # The deleted keys are gone, so show the folder that contained them.
         return link("keys.level", prefix=folder_of(keys.key if keys.exact else keys.key[:-1]), deleted=count, **notice)
