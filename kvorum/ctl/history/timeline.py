@@ -2,12 +2,16 @@
 
 Only a watch can read them, and it goes forward. So windows of revisions are replayed from the newest to the oldest.
 They grow while they have few changes, and only their newest revisions are kept if they have too many.
+
+A list of deletions reads the puts too, and skips them. With a filter in the watch, nothing would show that it has
+passed the end of its window, and the member would read on to the present.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
 from itertools import groupby, islice
 from typing import NamedTuple
 
@@ -24,6 +28,9 @@ KEPT_BYTES = 8 << 20
 """The most memory for the changes of one window of revisions. Its newest revision is kept even if it is larger."""
 CHANGE_BYTES = 300
 """The bytes of memory that a change takes in addition to its key and value."""
+SEARCHED_REVISIONS_MAX = 100_000
+SKIPPED_BYTES_MAX = 64 << 20
+"""The limits of a search for deletions: its revisions, and the size of the puts that it skips."""
 TIMES_MAX = 1000
 PROGRESS_SECONDS = 0.25
 
@@ -51,7 +58,8 @@ class Timeline:
     """Iterates once over the changes below a prefix, newest first.
 
     `revision` is the newest to list, or 0 for the present. Each value is cut to `value_bytes`, and at most
-    `changes_max` changes of a revision are listed. None means no limit.
+    `changes_max` changes of a revision are listed. None means no limit. With `only_deletions`, puts are left out,
+    and the iteration ends at SEARCHED_REVISIONS_MAX or SKIPPED_BYTES_MAX.
 
     Raises:
       FutureRevision, PermissionDenied.
@@ -64,12 +72,20 @@ class Timeline:
         revision: int,
         value_bytes: int | None,
         changes_max: int | None = None,
+        *,
+        only_deletions: bool = False,
     ) -> None:
         self._client = client
         self._start, self._end = txn.prefix_range(prefix)
         self._revision = revision
         self._value_bytes = value_bytes
         self._changes_max = changes_max
+        self._only_deletions = only_deletions
+        self._skipped_bytes = 0
+        self.newest = 0
+        """The revision at which the iteration has begun."""
+        self.unsearched = 0
+        """The newest revision that a search for deletions has not read because of its limits, or 0."""
         self.compact_revision = 0
         """The revision before which the history is compacted. It is known once the iteration has ended."""
 
@@ -81,11 +97,16 @@ class Timeline:
     def revisions(self, check: Callable[[], None] = lambda: None) -> Iterator[Revision]:
         """Yield the revisions that have changes, newest first. `check` is called before each window, and may raise."""
         header = run(self._client, newest(self._start, self._revision))
-        last = self._revision or header.revision
+        last = self.newest = self._revision or header.revision
+        oldest = max(last - SEARCHED_REVISIONS_MAX + 1, 1) if self._only_deletions else 1
         width = FIRST_WINDOW
         while last >= max(self.compact_revision, 1):
             check()
-            first = max(last - width + 1, self.compact_revision, 1)
+            if last < oldest or self._skipped_bytes > SKIPPED_BYTES_MAX:
+                self.unsearched = last
+                return
+            first = max(last - width + 1, self.compact_revision, oldest)
+            skipped_before = self._skipped_bytes
             try:
                 kept, is_whole = self._replay(first, last)
             except errors.Compacted as error:
@@ -95,12 +116,35 @@ class Timeline:
                 self.compact_revision = error.compact_revision
                 continue
             yield from self._with_times(kept[::-1])
+            read_bytes = sum(revision.size for revision in kept) + self._skipped_bytes - skipped_before
             if not is_whole:  # the next window is narrower, and reads the dropped revisions again
                 first = kept[0].number
                 width = last - first + 1
-            elif 4 * sum(revision.size for revision in kept) < KEPT_BYTES:
+            elif 4 * read_bytes < KEPT_BYTES:
                 width *= 4
             last = first - 1
+
+    def end_of_next(self, count: int) -> int:
+        """The revision that ends the next `count` with changes after this timeline's newest, or 0 if that reaches the
+        present. Compacted revisions are passed over, and a search for deletions can end earlier, at its limits."""
+        present = run(self._client, newest(self._start)).revision
+        first = self._revision + 1
+        while first <= present:
+            last = min(first + SEARCHED_REVISIONS_MAX - 1, present) if self._only_deletions else present
+            try:
+                with closing(self._revisions(first, last)) as revisions:
+                    for revision in revisions:
+                        count -= bool(revision.total)
+                        if not count or self._skipped_bytes > SKIPPED_BYTES_MAX:
+                            last = revision.number
+                            break
+            except errors.Compacted as error:
+                if error.compact_revision <= first:
+                    raise
+                first = error.compact_revision
+            else:
+                return last if last < present else 0
+        return 0
 
     def _replay(self, first: int, last: int) -> tuple[list[Revision], bool]:
         """Read the revisions `first` to `last`. Returns the newest that fit in KEPT_BYTES, and whether all did."""
@@ -108,6 +152,8 @@ class Timeline:
         size = 0
         is_whole = True
         for revision in self._revisions(first, last):
+            if not revision.total:
+                continue
             kept.append(revision)
             size += revision.size
             while size > KEPT_BYTES and len(kept) > 1:
@@ -115,10 +161,10 @@ class Timeline:
                 is_whole = False
         return list(kept), is_whole
 
-    def _revisions(self, first: int, last: int) -> Iterator[Revision]:
+    def _revisions(self, first: int, last: int) -> Generator[Revision]:
         """Yield the revisions from `first` to `last` that have changes below the prefix, oldest first, from a watch.
 
-        Progress notifications show when the watch has passed `last`.
+        Progress notifications show when the watch has passed `last`. A revision of skipped puts has a `total` of 0.
         """
         client = self._client
         responses = client._start_watch(self._start, {"range_end": self._end, "start_revision": first}, client.timeout)
@@ -134,10 +180,18 @@ class Timeline:
                     continue
                 for number, events in groupby(response._wire, lambda event: event.kv.mod_revision):
                     if number <= last:
-                        yield self._revision_of(number, events)
+                        yield self._revision_of(number, self._wanted(events))
                 reached = response.revision
         finally:
             responses.cancel()
+
+    def _wanted(self, events: Iterator[pb.Event]) -> Iterator[pb.Event]:
+        """Yield the events to list, and count the size of the others."""
+        for event in events:
+            if self._only_deletions and event.type != pb.Event.DELETE:
+                self._skipped_bytes += CHANGE_BYTES + event.ByteSize()
+            else:
+                yield event
 
     def _revision_of(self, number: int, events: Iterator[pb.Event]) -> Revision:
         """Build the Revision from its events, cut to the limits. The events beyond the limit are only counted."""
