@@ -53,7 +53,7 @@ from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call, note_error
 from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
 from kvorum.core.dialer import Dialer
-from kvorum.core.discovery import Discovery
+from kvorum.core.discovery import Discovery, Reach
 from kvorum.core.endpoints import Endpoints, parse
 from kvorum.core.health import NO_QUORUM, Health
 from kvorum.core.hello import key_refused, require_cluster
@@ -174,6 +174,12 @@ class Channel:
         """Accept only the cluster of `other`, another channel of the same client."""
         self.cluster = other.cluster
         self.timelines = other.timelines
+
+    def follow_members(self, reach: Reach) -> None:
+        """Make an unused channel discover the other members, at the addresses that `reach` allows."""
+        self.discovery.reach = reach
+        self._discover = True
+        self._clear(self._sender)
 
     def monitor(self, health: Health) -> None:
         """Keep `health` up to date, from the first tick() on."""
@@ -605,7 +611,7 @@ class Channel:
         elif id == connection.open_id and connection is self.current:
             self._open_answered(connection, status, payload, now)
         elif id == connection.member_list_id and connection is self.current:
-            self.discovery.confirm(connection, status, payload)
+            self.discovery.confirm(connection, status, payload, self.timelines)
             self._set_wake()
         elif id == self.health.check_id:
             self.health.checked(connection, _error(status, payload) if status else None, now)

@@ -37,6 +37,8 @@ class GrpcOptions(NamedTuple):
     """The member to reach through a load balancer, or 0 for any. The client redials until the URL leads to it."""
     is_default: bool = False
     """Whether the URL is the default one, which the user has not named."""
+    is_discovered: bool = False
+    """Whether a member has advertised the URL, and the user has not named it."""
     is_library: bool = False
     """Whether the client belongs to an application, which may run for long, and not to one of kvorum's commands."""
 

@@ -5,18 +5,23 @@
                                                            └────────▶ the token is refused: log in, and repeat Hello
 
 A node lists only itself to a client whose token has expired, and reports no error. MemberList needs a login, so it
-tells that case from a cluster of one member. Pure.
+tells that case from a cluster of one member.
+
+With a `Reach`, MemberList follows each Hello, and the members' client URLs become endpoints too. Pure.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import Connection, Phase
-from kvorum.core.endpoints import Endpoints, usable
+from kvorum.core.endpoints import Endpoints, usable, usable_urls
 from kvorum.core.login import NEVER, Login, needs_login, renews
+from kvorum.core.timelines import Timelines
 
 REFRESH_SECONDS = 30.0
 
@@ -28,6 +33,14 @@ class Members(NamedTuple):
     via: str
 
 
+class Reach(NamedTuple):
+    """Which of the members' advertised addresses a client may use."""
+
+    natives: bool
+    url: Callable[[str], ClientUrl | None]
+    """Returns the endpoint for a client URL, or None if the URL must not be used."""
+
+
 class Discovery:
     """Refreshes the list of members periodically, and updates the endpoints from it.
 
@@ -37,6 +50,9 @@ class Discovery:
     def __init__(self, endpoints: Endpoints, login: Login | None) -> None:
         self._endpoints = endpoints
         self._login = login
+        self.reach: Reach | None = None
+        """None: all native addresses, and no client URL."""
+        self._urls: list[str] = []  # the endpoints from the members' client URLs
         self.members: Members | None = None
         """The latest complete list of members. Any thread may read it."""
         self.refresh_at = NEVER
@@ -61,6 +77,11 @@ class Discovery:
         has a login, or has discovered other endpoints that the list would remove. Without that confirmation, nothing is
         forgotten. A response over gRPC names no native port, and is ignored.
         """
+        if self.reach is not None:
+            self.refresh_at = min(self.refresh_at, now + REFRESH_SECONDS)
+            connection.member_list_due = True
+            if not self.reach.natives:
+                return
         if not any(member.native for member in hello.members):
             return
         self.refresh_at = min(self.refresh_at, now + REFRESH_SECONDS)
@@ -79,7 +100,7 @@ class Discovery:
         """
         return bool(set(self._endpoints) - {*self._endpoints.given(), connection.endpoint, *connection.advertised})
 
-    def confirm(self, connection: Connection, status: int, payload: bytes) -> None:
+    def confirm(self, connection: Connection, status: int, payload: bytes, timelines: Timelines) -> None:
         """Handle the response to MemberList: accept the list of one member, or log in if the token was refused.
 
         After any other error, the endpoints stay as they are. Raises DecodeError.
@@ -87,7 +108,10 @@ class Discovery:
         hello = self._unconfirmed
         self._unconfirmed = None
         if not status:
-            if hello is not None and len(pb.MemberListResponse.FromString(payload).members) == 1:
+            response = pb.MemberListResponse.FromString(payload)
+            if self.reach is not None:
+                self._follow_urls(connection, response, self.reach, timelines)
+            if hello is not None and len(response.members) == 1:
                 self._follow(connection, hello)
             return
         error = errors.from_wire(status, payload.decode("utf-8", "replace"))
@@ -102,8 +126,22 @@ class Discovery:
             self._has_logged_in = True
             self._is_refreshing = True  # the Hello after the login may list one member too
 
+    def _follow_urls(
+        self, connection: Connection, response: pb.MemberListResponse, reach: Reach, timelines: Timelines
+    ) -> None:
+        """Replace the discovered client URLs with those of the members in `response`."""
+        advertised = []
+        for member in response.members:
+            advertised += usable_urls(member.clientURLs, connection.endpoint)
+            if response.header.member_id == member.ID:
+                timelines.learn_urls(member.clientURLs, connection.endpoint)
+        others = [one for one in self._endpoints if one not in self._urls]
+        self._urls = list(filter(None, map(reach.url, dict.fromkeys(advertised))))
+        self._endpoints.learn(self._urls)
+        self._endpoints.retain([*others, *self._urls, connection.endpoint])
+
     def _follow(self, connection: Connection, hello: pb.HelloResponse) -> None:
-        self._endpoints.retain([*_addresses(connection, hello), connection.endpoint])
+        self._endpoints.retain([*_addresses(connection, hello), *self._urls, connection.endpoint])
         self.members = Members(hello, connection.route.address)
 
 

@@ -130,6 +130,12 @@ def usable(addresses: Iterable[str], via: str) -> list[str]:
     return reachable
 
 
+def usable_urls(urls: Iterable[str], via: str) -> list[str]:
+    """Filter a node's advertised client URLs to the http and https ones that are reachable, by the rule of usable()."""
+    parts = [url.removesuffix("/").partition("://") for url in urls]
+    return [f"{scheme}://{rest}" for scheme, _, rest in parts if scheme in ("http", "https") and usable([rest], via)]
+
+
 def of_same_host(address: str, via: str) -> str:
     """Return `address`, an address of the node at `via`, with its host replaced by `via`'s if it is not reachable from
     this machine."""

@@ -60,7 +60,7 @@ class Timelines:
           Refused: a listed endpoint leads to another cluster.
           Unavailable: the node must not be used, but the client's cluster may still be reached.
         """
-        is_listed = endpoint in self._listed or isinstance(endpoint, ClientUrl)  # no URL is ever discovered
+        is_listed = endpoint in self._listed or (isinstance(endpoint, ClientUrl) and not endpoint.options.is_discovered)
         is_same_instance = bool(hello.instance_id) and hello.instance_id == self._instance_id
         is_named = endpoint in self._named
         if hello.timeline.id not in self._ids and not is_same_instance:
@@ -82,6 +82,12 @@ class Timelines:
                 self._named_ids.setdefault(hello.header.cluster_id, set()).add(hello.timeline.id)
         own = [member.native for member in hello.members if member.member_id == hello.header.member_id]
         if is_local(address) and any(native and not is_forwarded(address, native) for native in own):
+            self._is_local = True
+
+    def learn_urls(self, own: Iterable[str], address: str) -> None:
+        """Learn from the client URLs that the admitted node at `address` advertises for itself."""
+        port = address.rpartition(":")[2]
+        if is_local(address) and any(url.removesuffix("/").endswith(f":{port}") for url in own):
             self._is_local = True
 
     def _require_no_twin(self, hello: pb.HelloResponse) -> None:

@@ -116,18 +116,19 @@ class Settings:
             login = self._login
         return self.client_of(login, endpoints)
 
-    def client_of(self, login: passwords.User | None, endpoints: list[str]) -> Client:
+    def client_of(self, login: passwords.User | None, endpoints: list[str], follows_members: bool = False) -> Client:
         """A client that starts at a working endpoint, if there is one, and can fail over to the others."""
         if len(endpoints) < 2:
-            return self._open(endpoints, login)
+            return self._open(endpoints, login, follows_members)
         from kvorum.ctl.base import failover  # imported lazily to keep startup fast
 
-        return failover.working_client(
-            endpoints, lambda endpoints, log_in: self._open(endpoints, login if log_in else None), self.dial_timeout
-        )
+        def open(endpoints: list[str], *, log_in: bool) -> Client:
+            return self._open(endpoints, login, follows_members) if log_in else self._open(endpoints, None)
 
-    def _open(self, endpoints: list[str], login: passwords.User | None) -> Client:
-        """Create a client for exactly these endpoints.
+        return failover.working_client(endpoints, open, self.dial_timeout)
+
+    def _open(self, endpoints: list[str], login: passwords.User | None, follows_members: bool = False) -> Client:
+        """Create a client for these endpoints. It uses no others, unless it `follows_members`.
 
         Raises Failure if an endpoint or a key file is unusable, or if the login would go to a URL without TLS that the
         user has not given, although the user's endpoints have TLS.
@@ -152,21 +153,25 @@ class Settings:
         except (ValueError, OSError) as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         adopt_keys(client, self._keys)
+        if follows_members:
+            client._channel.follow_members(self.protocols.reach(self.endpoints))
         # Behind a tunnel, an advertised address can lead to a local cluster, which must get no password or request.
         named = [parse([self.protocols.endpoint(one)])[0] for one in endpoints if one in self.endpoints]
         client._channel.timelines.share(self._timeline_ids, named)
         return unmonitored(client)
 
     @contextmanager
-    def connected(self) -> Iterator[Client]:
+    def connected(self, *, follows_members: bool = False) -> Iterator[Client]:
         """Yield a connected client. The time to connect does not count towards --command-timeout.
+
+        With `follows_members`, the client also fails over to the members that the user has not named.
 
         Raises:
           Failure: no endpoint was reachable, or the password is wrong.
         """
         with ExitStack() as stack:
             try:
-                client = stack.enter_context(self.client_of(self._login, self.endpoints))
+                client = stack.enter_context(self.client_of(self._login, self.endpoints, follows_members))
                 client.hello(timeout=self.dial_timeout * len(self.endpoints))
             except (errors.Unavailable, errors.AuthFailed, KeyRefused) as error:
                 # Without a login, etcdctl connects only for its request, and so reports a failed request.

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from kvorum._shared.overview.addresses import PIN
 from kvorum.core.client_urls import TLS_SCHEMES, Chosen, ClientUrl, NativeFirst
+from kvorum.core.discovery import Reach
 from kvorum.core.endpoints import parse
 from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, ProtocolRule, is_native
 from kvorum.keys import is_loopback
@@ -42,6 +43,20 @@ class Protocols(ProtocolRule):
             return False
         used = [address for one in given if (address := self._address(one))]
         return bool(used) and all(address.startswith(TLS_SCHEMES) for address in used)
+
+    def reach(self, given: list[str]) -> Reach:
+        """The advertised addresses that have no less protection than the user has asked for with `given`."""
+        endpoints = [self.endpoint(text) for text in given]
+        names_plain = any(text.lower().startswith(("http://", "tcp://")) for text in given)
+        asks_for_tls = self.has_tls or self.requires_tls or any(one.startswith(TLS_SCHEMES) for one in endpoints)
+        allows_plain = names_plain or not asks_for_tls
+
+        def url(text: str) -> ClientUrl | None:
+            if not text.startswith(TLS_SCHEMES) and (self.has_curve or not allows_plain):
+                return None
+            return ClientUrl(text, self._url(text).options._replace(is_discovered=True))
+
+        return Reach(natives=allows_plain or self.has_curve, url=url)
 
     def shown(self, text: str) -> str:
         """The endpoint as the output shows it.

@@ -16,12 +16,14 @@ from pathlib import Path
 
 import click
 
+from kvorum import errors
 from kvorum._shared.overview.addresses import is_etcd
 from kvorum._shared.overview.survey import CHANGES, Surveyor
 from kvorum.ctl.base import advice
 from kvorum.ctl.base.connections import Connections
 from kvorum.ctl.base.errors import Exit, Failure
 from kvorum.ctl.base.options import Command, Settings, with_settings
+from kvorum.sync.client import Client
 
 THREADS = 8
 SURVEY_SECONDS_MAX = 1.0
@@ -52,7 +54,7 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
 
     with ExitStack() as stack:
         listener = stack.enter_context(_listen(port))
-        client = stack.enter_context(settings.connected())
+        client = _connect(settings, stack)
         sampler = None
         hello = client.hello()
         if not is_etcd(hello):
@@ -87,6 +89,17 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
                 "the console has stopped in the middle of a deletion or an undo. This lists what it has written:\n"
                 f"  {advice.command('history', '--limit', '0')}",
             )
+
+
+def _connect(settings: Settings, stack: ExitStack) -> Client:
+    """A client that learns the other members from the first one that it reaches, and fails over to them."""
+    try:
+        return stack.enter_context(settings.connected(follows_members=True))
+    except Failure as failure:
+        if not failure.text.startswith(errors.Unreachable.text):
+            raise
+        remedy = "The console needs one running member at its start. If there are others, add them to --endpoints."
+        raise Failure(failure.code, f"{failure.text}\n{remedy}") from None
 
 
 def _listen(port: int) -> socket.socket:
