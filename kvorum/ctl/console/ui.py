@@ -61,6 +61,7 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
             connections = stack.enter_context(Connections(settings, min(SURVEY_SECONDS_MAX, settings.command_timeout)))
             surveyor = Surveyor(connections.ask, settings.endpoints, changes=CHANGES, callers=True)
             sampler = stack.enter_context(Sampler(surveyor))
+            sampler.watch(settings.dial_timeout)  # from its first survey on, it too knows the other members
         endpoints = ", ".join(map(settings.protocols.shown, settings.endpoints))
         user = settings.user if settings.password else settings.user.partition(":")[0]
         secret = secrets.token_urlsafe(24)
@@ -68,7 +69,7 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
         url = f"{origin}/{secret}/"
         # Clusters with equal settings have equal IDs, and etcd and 0.8.0 report no timeline.
         identity = f"{hello.header.cluster_id} {hello.timeline.id or endpoints}"
-        console = Console(client, sampler, endpoints, user, read_only, advice.command(), identity)
+        console = Console(client, sampler, endpoints, user, read_only, advice.standalone(settings), identity)
         application = Ticket(app.create(console, secret), url)
         logging.getLogger("waitress.queue").setLevel(logging.ERROR)  # in an outage, it would warn of each request
         server = create_server(
