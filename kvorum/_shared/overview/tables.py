@@ -136,7 +136,8 @@ def _title(now: Survey) -> str:
     leader = now.leader
     term = max((status.raftTerm for _, status in now.answering), default=0)
     led = f"leader {leader.name} (term {term})" if leader else "NO LEADER"
-    return f"Cluster {now.cluster_id:x}   {count_of(len(now.members), 'member')}   {led}   revision {now.revision}"
+    state = f"{led}   revision {now.revision}" if now.answering else "NONE RESPONDS"
+    return f"Cluster {now.cluster_id:x}   {count_of(len(now.members), 'member')}   {state}"
 
 
 def _facts(now: Survey, changes: Sequence[Change]) -> list[str]:
