@@ -365,7 +365,9 @@ def settings(ctx: click.Context) -> Settings:
     environment.refuse_mistakes(os.environ, values, overridden=given)
     for text in environment.unused(os.environ, values):
         warn(text)
-    protocols = _protocols(values, given, needs_kvorum=ctx.command_path.partition(" ")[2] in _NEED_KVORUM)
+    is_revert = bool(ctx.params.get("revisions"))  # undo --revision, which copy and move print, also works on etcd
+    needs_kvorum = ctx.command_path.partition(" ")[2] in _NEED_KVORUM and not is_revert
+    protocols = _protocols(values, given, needs_kvorum=needs_kvorum)
     tls_variables = environment.meant_for_kvorumctl(os.environ, _for_tls(values))
     if ctx.meta.get(_ENDPOINTS_GIVEN):
         protocols.tls_variables = tls_variables

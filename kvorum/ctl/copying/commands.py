@@ -173,7 +173,7 @@ def _apply(
     if plan.transfer.overwrite:
         save = partial(record.save, effect="can overwrite that change", way_round="omit --overwrite")
     else:
-        save = partial(record.save, effect="starts from the changed keys", way_round="check the new plan")
+        save = partial(record.save, effect="includes the changed key", way_round="check the new plan")
     resume = "To resume it, repeat the command"
     plans.apply(plan, _wording(plan.transfer), skip_conflicts, resume=resume, after_conflict=save)
     revert = plans.revert_of(plan)

@@ -213,6 +213,8 @@ class Trial:
                     self.seen["move skipped a late conflict"] += "conflict" in plan.counts
                 break
             except Conflict, KeyboardInterrupt, errors.TimedOut:
+                if isinstance(plan, TransferPlan) and self.random.random() < 0.6:  # as the console continues a plan
+                    continue
                 if reopen is None or self.random.random() < 0.3:
                     was_in_doubt = plan.in_doubt
                     world.run(plan._settle())
