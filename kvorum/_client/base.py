@@ -131,8 +131,11 @@ def connection_of(client: BaseClient) -> Connection | None:
 
 
 def failures_of(client: BaseClient) -> str:
-    """Each endpoint whose last attempt has failed, with the reason, in one line."""
-    return client._channel.endpoints.reasons()
+    """The endpoint that the client uses now, and each one whose last attempt has failed, with the reason."""
+    reasons = client._channel.endpoints.reasons()
+    if f"{client.via}: " in reasons:
+        return reasons
+    return "; ".join(filter(None, [f"now using {client.via}", reasons]))
 
 
 def login_of(client: BaseClient) -> Login | None:
