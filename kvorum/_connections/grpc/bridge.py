@@ -27,6 +27,7 @@ from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Kind, Method, Record
 
 _NO_CALLS = "has sent GOAWAY before the first request: it is stopping, or allows fewer than 5 requests per connection"
+_NO_CLUSTER = "does not tell its cluster before a login: to use it, name it with --endpoints"
 _NO_HASHES = "a password hash needs kvorum, but the server is etcd or a gRPC proxy"
 
 
@@ -185,8 +186,12 @@ class Bridge:
         The response names no native address, so that the members are reached by their client URLs.
         """
         self._is_for_watches = request.watches
+        if self._url.options.is_discovered:
+            metadata = ()  # the server has yet to show its cluster, so it gets no token
         try:
             hello = await self._kvorums_hello(metadata) or pb.HelloResponse(header=await self._etcds_header(metadata))
+            if self._url.options.is_discovered and not hello.header.cluster_id:
+                hello.header.CopyFrom(await self._header_without_login())
         except Unprocessed:
             self._require_first_call()
             raise
@@ -245,6 +250,19 @@ class Bridge:
             kind = pb.StatusResponse if method is Method.STATUS else pb.MemberListResponse
             return kind.FromString(response).header
         return pb.ResponseHeader()
+
+    async def _header_without_login(self) -> pb.ResponseHeader:
+        """The header with which etcd refuses a watch.
+
+        Raises Unavailable if it names no cluster, because a login would then send the password to an unknown one.
+        """
+        request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"\0"))
+        async with self._connection.call(METHODS[Method.WATCH].path, (), limited=False) as call:
+            await call.send(request.SerializeToString(), last=False)
+            header = pb.WatchResponse.FromString(await call.receive() or b"").header
+        if not header.cluster_id:
+            raise errors.Unavailable(_NO_CLUSTER)
+        return header
 
 
 def _status_of(error: KvorumError) -> int:
