@@ -7,6 +7,7 @@ import pytest
 from ops import browser
 from tests.support.relay import Relay
 from tests.system.console.pages import click, shows
+from tests.timing import eventually
 
 soak = pytest.mark.soak
 
@@ -104,3 +105,15 @@ def test_a_refused_text_outlasts_a_reload_in_its_format(page, url):
     page.reload()
     assert page.input_value("select") == "hex"
     assert page.input_value("textarea") == digits
+
+
+@soak
+def test_nothing_can_be_typed_that_the_response_to_a_save_would_replace(page, url):
+    page.goto(f"{url}edit?key=slow")
+    page.fill("textarea", "typed")
+    page.evaluate("() => { editor.submit = () => (window.isSent = true); }")  # the response never comes
+    click(page, "Save")
+    eventually(lambda: page.evaluate("window.isSent"), what="the form sent")
+    page.focus("textarea")
+    page.keyboard.type(" later")
+    assert page.input_value("textarea") == "typed"

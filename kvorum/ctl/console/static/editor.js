@@ -9,6 +9,7 @@ const PROBE_MS_MAX = 10000;
 
 const editor = document.querySelector("#editor");
 const fields = editor.elements;
+const typedFields = editor.querySelectorAll(":read-write");
 const draftName = fields.draft.value;
 const isPosted = "posted" in document.body.dataset;
 const kept = JSON.parse(sessionStorage.getItem(draftName));
@@ -56,6 +57,11 @@ async function obstacle() {
   }
 }
 
+// In an outage, a save takes seconds. Its response would replace whatever was typed meanwhile.
+function freeze(isFrozen) {
+  for (const field of typedFields) field.readOnly = isFrozen;
+}
+
 // This runs after the listener of console.js, which prevents the second half of a double click.
 addEventListener("submit", async (event) => {
   if (event.target !== editor || event.defaultPrevented) return;
@@ -75,7 +81,10 @@ addEventListener("submit", async (event) => {
   }
   isLeaving = true;
   editor.submit();
+  freeze(true);
 });
+addEventListener("pageshow", () => freeze(false));
+window.navigation?.addEventListener("navigateerror", () => freeze(false)); // the browser's Stop button
 
 editor.addEventListener("input", () => (hasDraft() ? keep() : forget()));
 addEventListener("click", ({ target }) => target.id === "cancel" && isLeaving && forget());
