@@ -100,7 +100,7 @@ def save() -> ResponseReturnValue:
 
 def _save(draft: Draft, value: bytes) -> ResponseReturnValue:
     """Write the value and redirect to the key's page. It shows the editor again instead if the key has changed since
-    `draft.base`, or if valid JSON would become invalid and the user has not confirmed that."""
+    `draft.base`, if a new key exists, or if valid JSON would become invalid and the user has not confirmed that."""
     key = draft.key or raw("prefix") + request.form.get("name", "").encode()
     # Read first: an outage then usually ends the attempt before it has an unknown outcome.
     present = with_failover(lambda: _present(key))
@@ -116,6 +116,8 @@ def _save(draft: Draft, value: bytes) -> ResponseReturnValue:
         draft.may_be_saved = True
         raise
     except editing.Changed as conflict:
+        if not draft.key:
+            return draft.page(existing=key), 409
         # Base the draft on the other writer's version, so that saving it again overwrites that version.
         theirs = _present(key)
         lost_lease = (draft.has_lease or draft.lost_lease) and not theirs.lease
