@@ -14,6 +14,7 @@ from kvorum._shared import durations
 from kvorum._shared.cli import times
 from kvorum._shared.overview import look
 from kvorum._shared.overview.diagnosis import size
+from kvorum._shared.plural import count_of
 from kvorum._shared.printable import printable
 from kvorum.ctl.console import changes, cluster, context, copying, history, keys, leases, problems, search
 from kvorum.ctl.console.context import Console, NeedsKvorum
@@ -56,7 +57,7 @@ def create(console: Console, secret: str) -> Guard:
         preview=view.preview,
         size=size,
         commas="{:,}".format,  # only for counts: a command takes the revision 2,105 for a list
-        count_of=_count_of,
+        count_of=count_of,
         duration=durations.show,
         time=lambda seconds: times.show(seconds).replace("T", " "),
         lease=lambda id: f"{id % 2**64:016x}",
@@ -78,7 +79,3 @@ def _typed(key: bytes) -> str:
     """A key as the text of an input field, which has no escapes. Empty if the key is not printable UTF-8."""
     text = key.decode(errors="surrogateescape")
     return text if text.isprintable() else ""
-
-
-def _count_of(count: int, noun: str) -> str:
-    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"

@@ -17,12 +17,16 @@ from flask import Blueprint, render_template
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._client.steps import run
 from kvorum.core import api
 from kvorum.ctl.console.context import console, folder_of, throttled
 from kvorum.ctl.values import view
 from kvorum.recipes.queue import is_lock_value
 from kvorum.sync.client import Client
+from kvorum.undo import readable
 from kvorum.undo.leases import is_named_after
+from kvorum.undo.reading import Stream
+from kvorum.undo.selection import Selection
 
 pages = Blueprint("leases", __name__)
 
@@ -71,12 +75,15 @@ class Group(NamedTuple):
 
 
 class Overview(NamedTuple):
+    """`is_partial` says that it has only the leases of the keys that the user may read."""
+
     leases: list[Lease]
     total: int
     unreadable: int
     groups: list[Group]
     total_groups: int
     total_locks: int
+    is_partial: bool
 
 
 class Reader:
@@ -98,9 +105,18 @@ class Reader:
                 except errors.PermissionDenied:
                     yield None  # takes the place of the response, so that responses and requests stay aligned
 
-    def infos(self) -> Iterator[tuple[pb.LeaseTimeToLiveResponse, bool]]:
-        """Yield each lease, and whether its keys could be read."""
-        ids = self._client.leases()
+    def of_readable_keys(self) -> list[int]:
+        """The IDs of the leases of all keys that the user may read. This needs kvorum."""
+        ids: set[int] = set()
+        for part in run(self._client, readable.parts_of(Selection(b""))):
+            stream = Stream(*part.range, 0, keys_only=True)
+            while (kvs := run(self._client, stream.page())) is not None:
+                self._check()
+                ids.update(kv.lease for kv in kvs if kv.lease)
+        return sorted(ids)
+
+    def infos(self, ids: list[int]) -> Iterator[tuple[pb.LeaseTimeToLiveResponse, bool]]:
+        """Yield each of these leases, and whether its keys could be read."""
         without_keys = []
         responses = self._responses([api.get_lease_info(id) for id in ids])
         # If the user may not read a lease's keys, ask for that lease again without them.
@@ -143,11 +159,19 @@ class Reader:
             yield group._replace(oldest=kv.key, entries=remaining, total=group.total - released)
 
 
-def _overview(client: Client, check: Callable[[], None]) -> Overview:
+def _overview(client: Client, is_etcd: bool, check: Callable[[], None]) -> Overview:
     reader = Reader(client, check)
+    is_partial = False
+    try:
+        ids = client.leases()
+    except errors.PermissionDenied:  # some lease has a key that the user may not read
+        if is_etcd:
+            raise
+        ids = reader.of_readable_keys()
+        is_partial = True
     leases = []
     entry_keys = []
-    for info, has_keys in reader.infos():
+    for info, has_keys in reader.infos(ids):
         # Skip a lease that has ended since it was listed.
         if info.TTL < 0 and not info.grantedTTL:
             continue
@@ -163,10 +187,11 @@ def _overview(client: Client, check: Callable[[], None]) -> Overview:
         groups=list(reader.with_oldest(groups[:GROUPS_SHOWN])),
         total_groups=len(groups),
         total_locks=sum(group.is_lock for group in groups),
+        is_partial=is_partial,
     )
 
 
 @pages.get("/leases")
 def overview() -> str:
-    found = throttled("leases", partial(_overview, console().client), WAIT_SECONDS)
+    found = throttled("leases", partial(_overview, console().client, console().is_etcd), WAIT_SECONDS)
     return render_template("leases.html", found=found)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from flask import render_template
+from flask import render_template, request
 from werkzeug.exceptions import HTTPException
 
 from kvorum import errors
@@ -64,6 +64,18 @@ _REFUSALS: dict[type[errors.KvorumError], Problem] = {
     errors.EmptyKey: Problem(400, "The key has no name", "Enter one."),
     errors.Unimplemented: Problem(409, "The member's release lacks this feature", "Upgrade the members."),
 }
+_WHOLE_PREFIX = "This needs permission to read all keys with the prefix. Enter a prefix that you may read."
+_NEEDED_PERMISSIONS = {
+    "keys.level": _WHOLE_PREFIX,
+    "keys.exporting": _WHOLE_PREFIX,
+    "search.results": _WHOLE_PREFIX,
+    "keys.one": "You may not read this key. Ask an administrator for the permission.",
+    "changes.save": "Saving needs permission to read and write this key. Ask an administrator for it.",
+    "changes.confirm_deletion": "Deleting needs permission to read and write these keys. Ask an administrator for it.",
+    "leases.overview": "The cluster lists its leases only for a user who may read the keys of all of them. "
+    "The page of a key shows its lease.",
+}
+"""The advice after PermissionDenied, by page."""
 _HTTP_ADVICE = {
     400: "Go back, and correct it.",
     404: "Check the address, or find the key under Keys.",
@@ -94,6 +106,8 @@ def page(error: Exception) -> tuple[str, int]:
 
 
 def _cluster_problem(error: errors.KvorumError) -> Problem:
+    if isinstance(error, errors.PermissionDenied) and request.endpoint in _NEEDED_PERMISSIONS:
+        return Problem(403, "Not permitted", _NEEDED_PERMISSIONS[request.endpoint], error.text)
     for kind, problem in _REFUSALS.items():
         if isinstance(error, kind):
             return problem._replace(detail=error.text)

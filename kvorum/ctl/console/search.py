@@ -9,7 +9,9 @@ from time import monotonic
 from typing import NamedTuple
 
 from flask import Blueprint, abort, render_template
+from flask.typing import ResponseReturnValue
 
+from kvorum.ctl.console import scope
 from kvorum.ctl.console.context import console, link, number, raw
 from kvorum.ctl.kv.searching import Search
 from kvorum.ctl.values.pattern import Excerpt, Pattern
@@ -28,11 +30,12 @@ class Row(NamedTuple):
 
 
 @pages.get("/search")
-def results() -> str:
+def results() -> ResponseReturnValue:
     """Search for about STEP_SECONDS, and render the matches with a link that continues the search.
 
     The URL parameter `rev` is the past revision that the user chose, if any. The link adds `pinned` (the revision being
-    searched), `from` (the next key), and the running totals `searched` and `found`.
+    searched), `from` (the next key), the running totals `searched` and `found`, and `earlier` (the matches on earlier
+    pages).
     """
     text = raw("text")
     prefix = raw("prefix")
@@ -40,21 +43,26 @@ def results() -> str:
         pattern = Pattern(text, ignore_case=True)
     except ValueError as error:
         abort(400, f"Cannot search: {error}.")
+    if not number("pinned") and (other := scope.narrowed("search.results", prefix, text=text, rev=number("rev"))):
+        return other
     search = Search(console().client, pattern, prefix, number("pinned") or number("rev"), raw("from"))
-    # The number of matches that still fit on the current page.
-    limit = PAGE_MATCHES - number("found") % PAGE_MATCHES
-    rows, is_complete = _step(search, pattern, limit)
+    # The number of matches that still fit on the current page. Only one more proves that there is a next page.
+    room = max(PAGE_MATCHES - (number("found") - number("earlier")), 0)
+    rows, is_complete = _step(search, pattern, room + 1)
+    surplus = rows.pop() if len(rows) > room else None
+    found = number("found") + len(rows)
     state = {
         "text": text,
         "prefix": prefix,
         "rev": number("rev"),
         "pinned": search.revision,
-        "from": search.following,
-        "searched": number("searched") + search.searched,
-        "found": number("found") + len(rows),
+        "from": surplus.key if surplus else search.following,
+        "searched": number("searched") + search.searched - bool(surplus),
+        "found": found,
+        "earlier": found if surplus else number("earlier"),
     }
     following = None if is_complete else link("search.results", **state)
-    return render_template("search.html", rows=rows, following=following, is_full=len(rows) == limit, **state)
+    return render_template("search.html", rows=rows, following=following, is_full=bool(surplus), **state)
 
 
 def _step(search: Search, pattern: Pattern, limit: int) -> tuple[list[Row], bool]:

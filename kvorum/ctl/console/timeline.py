@@ -12,26 +12,22 @@ from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple
 
-from flask import abort, redirect, render_template
+from flask import abort, render_template
 from flask.typing import ResponseReturnValue
 
 from kvorum import errors
-from kvorum._client.steps import run
-from kvorum.ctl.console import fields
+from kvorum.ctl.console import fields, scope
 from kvorum.ctl.console.context import console, link, number, raw, throttled
 from kvorum.ctl.console.undoing import revisions_in
 from kvorum.ctl.history.timeline import Revision, Timeline
 from kvorum.sync.client import Client
-from kvorum.undo import readable
 from kvorum.undo.revisions import Revisions
-from kvorum.undo.selection import Selection
 
 PAGE_REVISIONS = 25
 PAGE_DELETIONS = 500
 """The revisions on a filtered page. They have no values, and a script's run of deletions should fit."""
 CHANGES_OF_A_REVISION = 5
 VALUE_BYTES = 200
-PARTS_SHOWN = 100
 WAIT_SECONDS = 0.8
 
 
@@ -86,12 +82,9 @@ def page(view: View) -> ResponseReturnValue:
     try:
         found = throttled(("changes", unselected), partial(_changes, client, unselected), WAIT_SECONDS)
     except errors.PermissionDenied:
-        parts = run(client, readable.parts_of(Selection(view.prefix)))
-        if parts == [Selection(view.prefix)]:  # the permission was granted after the read
-            raise
-        if len(parts) == 1 and not parts[0].exact:
-            return redirect(unselected.link(prefix=parts[0].key))
-        return render_template("readable.html", view=unselected, parts_shown=parts[:PARTS_SHOWN], total=len(parts))
+        if other := scope.narrowed("history.timeline", view.prefix, until=view.until, deletions=view.deletions):
+            return other
+        raise  # the permission was granted after the read
     return render_template("timeline.html", view=view, found=found)
 
 

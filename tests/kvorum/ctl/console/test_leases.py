@@ -42,3 +42,11 @@ def test_unreadable_keys_are_not_taken_for_the_absence_of_locks():
     text = browser_for(errors.PermissionDenied(), left(17)).get("/secret/leases").text
     assert "You may not read the keys of 1 lease" in text
     assert "No lock that you may read" in text
+
+
+def test_an_etcd_that_refuses_to_list_its_leases_is_explained():
+    cluster = Mock()
+    cluster.leases.side_effect = errors.PermissionDenied()
+    response = Client(app.create(Console(cluster, None, "", "", False), "secret")).get("/secret/leases")
+    assert response.status_code == 403
+    assert "only for a user who may read the keys of all of them" in response.text
