@@ -5,17 +5,17 @@ Slashes divide keys into folders. A *level* is the listing of the keys and folde
 
 from __future__ import annotations
 
-import re
+import socket
 from collections.abc import Callable, Hashable
 from functools import lru_cache, partial
 
 from flask import Blueprint, Response, abort, redirect, render_template, request
 from flask.typing import ResponseReturnValue
 
+from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum import txn
 from kvorum._client.steps import run
-from kvorum.ctl.console import listing
+from kvorum.ctl.console import fields, files, listing, scope
 from kvorum.ctl.console.context import console, epoch, folder_of, link, number, raw, required_key, throttled
 from kvorum.ctl.console.listing import Lister
 from kvorum.ctl.files.exporting import Export
@@ -23,6 +23,7 @@ from kvorum.ctl.files.writing import FORMATS
 from kvorum.ctl.values import view
 from kvorum.sync.client import Client
 from kvorum.undo.reading import Stream, newest
+from kvorum.undo.revisions import Revisions
 
 pages = Blueprint("keys", __name__)
 
@@ -61,15 +62,8 @@ def home() -> ResponseReturnValue:
 
 @pages.get("/jump")
 def jump() -> ResponseReturnValue:
-    """Redirect to the page that the form of parts.tools() asks for.
-
-    A form cannot hold arbitrary bytes. So it also sends the page's own prefix in hexadecimal, as `encoded`, which
-    applies unless the user has changed the text that was `shown`.
-    """
-    try:
-        prefix = bytes.fromhex(raw("encoded").decode()) if raw("prefix") == raw("shown") else raw("prefix")
-    except ValueError:
-        abort(400, "The parameter encoded must be hexadecimal.")
+    """Redirect to the page that the form of parts.tools() asks for."""
+    prefix = fields.prefix()
     text = b"" if raw("browse") else raw("text")
     if raw("at"):
         return redirect(link("history.moment", encoded=prefix.hex(), at=raw("at"), text=text))
@@ -111,7 +105,28 @@ def one() -> str:
         kv = _with_value(client, key, kv.mod_revision, revision, epoch())
     lease = client.get_lease_info(kv.lease, keys=False) if kv is not None and kv.lease else None
     value = None if kv is None else view.shown(kv.value)
-    return render_template("key.html", key=key, revision=revision, kv=kv, lease=lease, value=value)
+    is_stale = _has_changed(client, key, kv, _own_revision())
+    return render_template("key.html", key=key, revision=revision, kv=kv, lease=lease, value=value, is_stale=is_stale)
+
+
+def _own_revision() -> int:
+    """The revision of the user's write that the URL reports (parts.outcome), or 0."""
+    try:
+        return Revisions.of(raw("written").decode()).last if raw("written") else number("saved")
+    except ValueError as error:
+        abort(400, f"{error}.")
+
+
+def _has_changed(client: Client, key: bytes, present: pb.KeyValue | None, revision: int) -> bool:
+    """Whether the key may differ from what it was at `revision`. False for revision 0."""
+    if not revision:
+        return False
+    if present is not None:
+        return present.mod_revision > revision
+    try:
+        return bool(client.get_response(key, revision=revision, count_only=True).count)
+    except errors.Compacted, errors.FutureRevision:
+        return True
 
 
 @pages.get("/value")
@@ -120,7 +135,7 @@ def download() -> Response:
     value, _ = console().client.get(key, revision=number("rev"))
     if value is None:
         abort(404, "The key does not exist.")
-    return _attachment(Response(value), key, "")
+    return _attachment(Response(value), files.file_name(key))
 
 
 def _format() -> str:
@@ -149,13 +164,25 @@ def exporting() -> ResponseReturnValue:
     client = console().client
     prefix = raw("prefix")
     revision = number("rev")
+    format = _format()
+    if other := scope.narrowed("keys.exporting", prefix, rev=revision, format=format):
+        return other
     # Put the current revision into the URL, so that the download and each refresh of this page use the same one.
     if not revision:
-        header = run(client, newest(txn.prefix_range(prefix)[0]))
-        return redirect(link("keys.exporting", prefix=prefix, rev=header.revision, format=_format()))
-    file = link("keys.export", prefix=prefix, rev=revision, format=_format())
+        revision = run(client, newest(txn.prefix_range(prefix)[0])).revision
+        return redirect(link("keys.exporting", prefix=prefix, rev=revision, format=format, narrowed=raw("narrowed")))
+    file = link("keys.export", prefix=prefix, rev=revision, format=format)
     found = throttled(("leased", prefix, revision), partial(_leased, client, prefix, revision), OMITTED_SECONDS)
-    page = render_template("export.html", prefix=prefix, revision=revision, file=file, found=found)
+    page = render_template(
+        "export.html",
+        prefix=prefix,
+        revision=revision,
+        file=file,
+        found=found,
+        removed=files.removed_prefix(prefix),
+        command=files.import_command(prefix, files.export_name(prefix, revision, format)),
+        host=socket.gethostname(),
+    )
     return page, {"Refresh": f"0; url={file}"}
 
 
@@ -163,12 +190,11 @@ def exporting() -> ResponseReturnValue:
 def export() -> Response:
     prefix = raw("prefix")
     format = _format()
-    keys = Export(console().client, prefix, number("rev"), with_leases=False)
-    return _attachment(Response(keys.parts(format)), prefix, f".{format}")
+    keys = Export(console().client, prefix, number("rev"), with_leases=False, removed=files.removed_prefix(prefix))
+    return _attachment(Response(keys.parts(format)), files.export_name(prefix, keys.revision, format))
 
 
-def _attachment(response: Response, key: bytes, suffix: str) -> Response:
-    name = re.sub(rb"[^\w.-]+", b"-", key[-80:]).strip(b"-.").decode() or "keys"
+def _attachment(response: Response, name: str) -> Response:
     response.content_type = "application/octet-stream"
-    response.headers.set("Content-Disposition", "attachment", filename=name + suffix)
+    response.headers.set("Content-Disposition", "attachment", filename=name)
     return response

@@ -15,12 +15,15 @@ from kvorum.undo.reading import Stream, newest
 class Export:
     """The export of the keys below a prefix at one revision. Revision 0 is the newest.
 
-    The constructor reads the first keys, so that a refusal comes before any output.
+    The constructor reads the first keys, so that a refusal comes before any output. `removed` is the beginning of
+    the prefix that the file's keys lack, by default all of it.
     """
 
-    def __init__(self, client: SyncClient, prefix: bytes, revision: int, *, with_leases: bool) -> None:
+    def __init__(
+        self, client: SyncClient, prefix: bytes, revision: int, *, with_leases: bool, removed: bytes | None = None
+    ) -> None:
         self._client = client
-        self._prefix = prefix
+        self._removed = prefix if removed is None else removed
         self._with_leases = with_leases
         start, end = txn.prefix_range(prefix)
         header = run(client, newest(start, revision))
@@ -45,5 +48,5 @@ class Export:
                     self.left_out += 1
                 else:
                     self.written += 1
-                    yield kv.key[len(self._prefix) :], kv.value
+                    yield kv.key[len(self._removed) :], kv.value
             self._page = run(self._client, self._stream.page())
