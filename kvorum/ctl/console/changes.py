@@ -48,9 +48,11 @@ class Draft:
 
 
 def _draft_name() -> str:
-    """The name under which the browser keeps the unsaved text (static/editor.js). A submitted form keeps its name."""
-    shared = console()
-    return request.form.get("draft") or _digest(shared.identity, shared.user, raw("key"), raw("prefix"))
+    """The name under which the browser keeps the unsaved text (static/editor.js). A submitted form keeps its name.
+
+    It does not depend on the user, because the remedy for a refused save is to restart the console with another login.
+    """
+    return request.form.get("draft") or _digest(console().identity, raw("key"), raw("prefix"))
 
 
 def _digest(*parts: object) -> str:

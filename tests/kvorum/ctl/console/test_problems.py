@@ -1,5 +1,6 @@
 """The console names the cause of each error and a next step, and claims no more than it knows."""
 
+import re
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -62,3 +63,12 @@ def test_no_revision_is_shown_if_no_member_has_reported_one():
     text = get("cluster", Mock(), SimpleNamespace(watch=Mock(), error=None, samples=[], latest=latest)).text
     assert "none responds" in text
     assert "revision 0" not in text + tables._title(survey)
+
+
+def test_a_draft_outlasts_a_restart_with_a_login_but_stays_with_its_cluster():
+    def draft_name(user, identity):
+        console = Console(failing(), None, "a:1", user, read_only=False, identity=identity)
+        page = Client(app.create(console, "s")).get("/s/edit?prefix=p/").text
+        return re.search(r'name="draft" value="(\w+)"', page)[1]
+
+    assert draft_name("", "one") == draft_name("root", "one") != draft_name("root", "another")
