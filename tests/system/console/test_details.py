@@ -48,6 +48,7 @@ def test_each_button_uses_the_typed_prefix_text_and_revision(page, url, client):
     page.wait_for_url(f"{url}keys?prefix=typed/&rev={past}")
 
 
+@pytest.mark.soak
 def test_a_binary_prefix_applies_until_another_is_typed(page, url, client):
     client.put(b"\xff/k", "pin")
     client.put("plain/k", "pin")
@@ -61,7 +62,7 @@ def test_a_binary_prefix_applies_until_another_is_typed(page, url, client):
     shows(page, "plain/k")
 
 
-@pytest.mark.parametrize("count", [100, 101])
+@pytest.mark.parametrize("count", [100, pytest.param(101, marks=pytest.mark.soak)])
 def test_a_search_offers_a_next_page_only_if_it_has_a_match(page, url, client, count):
     puts = [txn.put(f"full{count}/{number:03}", "match" if number < count else "other") for number in range(110)]
     client.transaction([], puts)
@@ -75,6 +76,7 @@ def test_a_search_offers_a_next_page_only_if_it_has_a_match(page, url, client, c
     assert page.get_by_text("Next page").count() == 0
 
 
+@pytest.mark.soak
 def test_a_later_page_that_has_become_empty_leads_back(page, url, client):
     client.put("emptied/a", "")
     page.goto(f"{url}keys?prefix=emptied/&from=emptied/b")
