@@ -385,7 +385,7 @@ class BasePlan:
         )
 
     def _changes(self, condition: str) -> Iterator[Change]:
-        for row in self._file.rows(f"({condition})"):
+        for row in self._file.rows_by_key(condition):
             value = self._file.value(row)
             yield Change(row.key, row.action, value, row.lease, bool(row.lease_ended), bool(row.done))  # type: ignore[arg-type]
 

@@ -7,6 +7,7 @@ atomic, and durable unless it says otherwise.
 
 from __future__ import annotations
 
+import heapq
 import json
 import os
 import sqlite3
@@ -33,6 +34,8 @@ UNKNOWN_REVISION = 1
 
 No write has this revision. Releases up to 0.6.0 mark every written row with it.
 """
+_STAGE_IDS = 1 << 40
+"""The number of row IDs in each stage of a plan (see Row.staged)."""
 _PAGE_ROWS = 130
 """How many rows one query reads.
 
@@ -73,7 +76,7 @@ class Head:
 class Row(NamedTuple):
     """One key of a plan."""
 
-    id: int  # ascends with the key
+    id: int  # the order of the writes; within a stage, it ascends with the key
     key: bytes
     action: str  # an Action, or UNCHANGED
     mod_revision: int  # the key's mod revision unless somebody else writes it; 0 if it does not exist
@@ -87,6 +90,11 @@ class Row(NamedTuple):
     def attached(self) -> int:
         """The lease that the write gives the key."""
         return 0 if self.lease_ended or self.action == "delete" else self.lease
+
+    def staged(self) -> Row:
+        """The row with an ID in the stage of its action: creations are written first, then updates, then deletions."""
+        stage = WRITES.index(self.action) if self.action in WRITES else 0
+        return self._replace(id=stage * _STAGE_IDS + self.id)
 
 
 class InUse(UndoError):
@@ -230,11 +238,17 @@ class PlanFile:
         self.head = replace(self.head, pending=None, last_revision=revision)
 
     def rows(self, condition: str = "1", after: int = 0) -> Iterator[Row]:
-        """The rows that meet an SQL condition, in key order. The file may be changed during the iteration."""
+        """The rows that meet an SQL condition, in ID order. The file may be changed during the iteration."""
         sql = f"SELECT * FROM keys WHERE id > ? AND {condition} ORDER BY id LIMIT {_PAGE_ROWS}"
         while page := self._query(sql, after):
             yield from map(Row._make, page)
             after = page[-1][0]
+
+    def rows_by_key(self, condition: str) -> Iterator[Row]:
+        """The rows that meet an SQL condition, in key order."""
+        starts = range(0, len(WRITES) * _STAGE_IDS, _STAGE_IDS)
+        stages = (self.rows(f"({condition}) AND id < {start + _STAGE_IDS}", start) for start in starts)
+        return heapq.merge(*stages, key=lambda row: row.key)
 
     def unwritten(self, after: int = 0) -> Iterator[Row]:
         return self.rows(UNWRITTEN, after)

@@ -8,6 +8,9 @@ one after the other, newest first.
 The exception is a key to which a later revision has written the content that it already had. An undo never makes such
 a write, so a client has set the value on purpose, and the key is a conflict.
 
+The plan first creates keys, then updates, and then deletes. So the undo of a move puts each source back before it
+touches the destination, and a crash between two transactions leaves every value in at least one place.
+
 A plan has a *row* for each key. An *effect* is the net change that the chosen revisions have made to one key. A
 function that returns `Steps` is a generator, which yields requests and gets their responses (kvorum._client.steps).
 """
@@ -217,6 +220,7 @@ def _add_rows(
             if effect.is_mixed or has_changed or (effect.key in repeated and row.action in WRITES):
                 row = row._replace(action="conflict")
             if row.action != UNCHANGED:
+                row = row.staged()
                 rows.append(row)
-                values.append((count, before.value if before else b""))
+                values.append((row.id, before.value if before else b""))
         file.add(rows, values)

@@ -35,7 +35,7 @@ def reopen(unfinished: PlanFile, revert: PlanFile, reverted: Revisions) -> Steps
         readable = Guarded(next(unfinished.rows()).key, b"")
         yield from Applier(unfinished, batches.Limits(1, 0), False, readable).settle()
     rows = []
-    for row, put_back in _common_keys(unfinished.rows(WRITTEN), revert.rows(WRITTEN)):
+    for row, put_back in _common_keys(unfinished.rows_by_key(WRITTEN), revert.rows_by_key(WRITTEN)):
         # A row is written again if its revision was reverted. The exceptions are a key that now has a lease, if the
         # plan spares live leases, and a deleted key that the revert has deleted too.
         is_taken_back = max(row.done, row.mod_revision) in reverted

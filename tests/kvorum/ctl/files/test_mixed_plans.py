@@ -256,6 +256,28 @@ def test_nothing_changes_that_the_plan_did_not_list(seeds: range, tmp_path: Path
     assert set(+seen) == RARE
 
 
+@pytest.mark.parametrize(("source", "destination"), [(b"a/", b"b/"), (b"b/", b"a/")])
+def test_the_undo_of_a_move_and_its_undo_keep_each_value_somewhere(source: bytes, destination: bytes) -> None:
+    world = World(2, 2000)
+    values = {b"1", b"2", b"3"}
+    for value in values:
+        world.put(source + value, value)
+    world.put(destination + b"2", b"overwritten")
+    start = world.revision
+    with TransferPlan(None, Transfer(Selection(source), destination, is_move=True, overwrite=True)) as plan:
+        world.run(plan._prepare_transfer())
+        world.apply(plan)
+        written = plan.written_revisions
+    for _ in range(2):
+        with world.revert(written) as undo:
+            keys = [change.key for change in undo.changes()]
+            assert keys == sorted(keys)
+            world.apply(undo)
+            written = undo.written_revisions
+    for revision in range(start, world.revision + 1):
+        assert values <= {kv.value for kv in world.states[revision].values()}
+
+
 class Killed(BaseException):
     """Ends a command without a message, and leaves its last transaction in doubt."""
 
@@ -279,7 +301,8 @@ class Job:
 class CommandTrial:
     """Other clients write only between the commands, so that a reported count can be compared with the store."""
 
-    KEYS = tuple(b"app/%d" % number for number in range(8))
+    SOURCES = tuple(b"app/%d" % number for number in range(8))
+    KEYS = (*SOURCES, *(b"new/%d" % number for number in range(8)))
 
     def __init__(self, seed: int, directory: Path, seen: Counter[str], monkeypatch, capsys) -> None:
         self.random = Random(seed)
@@ -294,7 +317,7 @@ class CommandTrial:
         monkeypatch.setattr(Settings, "connected", lambda _: nullcontext(client))
         monkeypatch.setattr("kvorum._client.steps._do", lambda _, step, deadline: self.perform(step))
         monkeypatch.setenv("XDG_STATE_HOME", str(directory))
-        for key in self.random.sample(self.KEYS, 6):
+        for key in self.random.sample(self.SOURCES, 6) + self.random.sample(self.KEYS[8:], 2):
             world.put(key, b"secret %d" % world.revision)
 
     def perform(self, step: Step) -> Any:
@@ -308,8 +331,8 @@ class CommandTrial:
         world = self.world
         target = world.revision
         world.delete(b"app/", b"app/4")
-        for key in self.KEYS[4:]:
-            world.put(key, b"secret mistake")
+        for key in self.SOURCES[4:]:
+            world.put(key, b"secret mistake %d" % world.revision)
         file = self.directory / "keys.yaml"
         file.write_text("".join(f"{number}: secret file\n" for number in range(1, 7)))
         words = self.random.choice(
@@ -318,6 +341,8 @@ class CommandTrial:
                 ["undo", "--revision", f"{target + 1}-{world.revision}", "--state-file", f"{self.directory}/plan"],
                 ["undo", "--prefix", "app/", "--to-revision", str(target)],
                 ["import", str(file), "--prefix", "app/", "--prune", "--force"],  # it may keep no present key
+                ["copy", "--prefix", "app/", "new/", "--overwrite"],
+                ["move" if world.operations > 1 else "copy", "--prefix", "app/", "new/", "--overwrite"],
             ]
         )
         self.execute(Job(words))
@@ -331,7 +356,7 @@ class CommandTrial:
                 self.execute(self.open.pop(self.random.choice([-1, -1, 0])))
 
     def write_as_another(self) -> None:
-        key = self.random.choice(self.KEYS)
+        key = self.random.choice(self.random.choice([self.SOURCES, self.KEYS]))
         if self.random.random() < 0.5:
             self.world.delete(key)
         else:
@@ -347,6 +372,10 @@ class CommandTrial:
             code = None
         out, err = self.capsys.readouterr()
         assert "secret" not in out + err
+        if not out and "no key starts with" in err:
+            assert code
+            assert not world.now.keys() & self.SOURCES
+            return
         if not out:
             assert "compacted" in err
             assert job.actions == {} or "--restart" in remedy or not job.own, "an undo that has begun can finish"
@@ -360,6 +389,8 @@ class CommandTrial:
             job.reverts.taken_back.update(world.own)
             job.reverts.unreported.update(world.own[-1:] if code is None else [])
         self.check_preserved(job)
+        if job.words[0] == "move":
+            self.check_moved()
         if code == 0:
             self.check_result(job, out)
         else:
@@ -380,7 +411,7 @@ class CommandTrial:
 
     def note_plan(self, job: Job, out: str) -> None:
         listing = out.partition("\nWrote ")[0]
-        actions = {key.encode(): action for action, key in re.findall(r"^  (\w+) +(app/\d)", listing, re.M)}
+        actions = {key.encode(): action for action, key in re.findall(r"^  (\w+) +(\w+/\d)", listing, re.M)}
         if out.startswith("Resuming"):
             assert actions.keys() == job.actions.keys()
             self.seen["resumed after a compaction"] += self.world.store.keyspace.compacted > job.base_revision
@@ -407,6 +438,15 @@ class CommandTrial:
                     self.seen["repeated after a revert"] += is_repeated
                     assert not earlier or is_repeated or self.is_recreated(key, job, revision)
 
+    def check_moved(self) -> None:
+        """Each transaction has deleted exactly the sources whose values it has written."""
+        for revision in self.world.own:
+            before = self.world.states[revision - 1]
+            after = self.world.states[revision]
+            deleted = {b"new/" + key[4:]: before[key].value for key in before.keys() - after.keys()}
+            assert deleted == {key: kv.value for key, kv in after.items() if kv.mod_revision == revision}
+            self.seen["moved"] += 1
+
     def is_recreated(self, key: bytes, job: Job, revision: int) -> bool:
         """A missing key has no revision to compare, so a plan cannot tell that it has existed in between."""
         return key not in self.world.states[revision - 1] and key not in self.world.states[job.base_revision]
@@ -417,6 +457,8 @@ class CommandTrial:
             return key not in world.now
         if job.words[0] == "import":
             planned = b"secret file"
+        elif job.words[0] in ("copy", "move"):
+            planned = world.states[job.base_revision][b"app/" + key[4:]].value
         elif job.words[1] == "--revision":
             chosen = Revisions.of(job.words[2])
             states = world.states
@@ -431,7 +473,7 @@ class CommandTrial:
         if result is None:
             assert not job.actions
             return
-        skipped = {key.encode() for key in re.findall(r"^  skip +(app/\d)", out[result.end() :], re.M)}
+        skipped = {key.encode() for key in re.findall(r"^  skip +(\w+/\d)", out[result.end() :], re.M)}
         assert (int(result[1]), int(result[2] or 0)) == (len(job.actions) - len(skipped), len(skipped))
         assert all(self.is_as_planned(key, job) for key in job.actions.keys() - skipped)
         for key in skipped:
@@ -476,4 +518,4 @@ def test_the_commands_report_what_is_in_the_store(seeds: range, tmp_path: Path, 
         except BaseException as error:
             error.add_note(f"seed {seed}")
             raise
-    assert set(+seen) == {"conflict", "lost a write", "repeated after a revert", "resumed after a compaction"}
+    assert set(+seen) == {"conflict", "lost a write", "moved", "repeated after a revert", "resumed after a compaction"}
