@@ -514,7 +514,8 @@ def test_the_commands_report_what_is_in_the_store(seeds: range, tmp_path: Path, 
         directory = tmp_path / str(seed)
         directory.mkdir()
         try:
-            CommandTrial(seed, directory, seen, monkeypatch, capsys).run()
+            with monkeypatch.context() as patch:  # a remaining patch would keep the trial's store in memory
+                CommandTrial(seed, directory, seen, patch, capsys).run()
         except BaseException as error:
             error.add_note(f"seed {seed}")
             raise
