@@ -299,9 +299,11 @@ def revert_of(plan: Plan) -> Revert:
     command = ""
     lines = []
     if (key := plan._unaccounted_key()) is not None:
+        watch = advice.command("watch", "--rev", str(plan.base_revision + 1), "-w", "json", key)
         lines.append(
             f"The revision of some writes is unknown. If `{advice.command('history', '--', key)}` shows this "
-            f"command's change after revision {plan.base_revision}, `undo --revision` takes that back."
+            f"command's change after revision {plan.base_revision}, `undo --revision` takes that back. "
+            f"On etcd, look with `{watch}`."
         )
     if written := plan.written_revisions:
         commands = []

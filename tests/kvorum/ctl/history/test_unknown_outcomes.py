@@ -62,6 +62,7 @@ def test_a_stop_looks_for_its_last_transaction_to_name_the_way_back(world, plan,
     text = stop(world, plan, errors.ConnectionLost, performed=performed)
     assert text.endswith("undo --revision 4 --prefix a") == performed
     assert ("history -- a" in text) != performed
+    assert ("watch --rev " in text) != performed, "etcd has no history"
 
 
 def test_a_lost_read_and_a_refused_write_leave_no_doubt(world, plan) -> None:
