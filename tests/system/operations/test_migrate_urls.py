@@ -189,7 +189,7 @@ def test_the_copy_continues_at_another_member(
             os.kill(running.pids[0], stop)
             eventually(lambda: etcdctl(running.endpoints[2], "put", "k", "3").code == 0, what="a leader")
             await_value(client, "k", b"3")
-        assert "1 keys" in finish(cluster, "--from", urls)
+        assert ": 1 key," in finish(cluster, "--from", urls)
         client.put("k", "4")
         finish(cluster, "--to", urls, "--overwrite")
         assert etcdctl(running.endpoints[2], "get", "k").out == "k\n4\n"
@@ -211,7 +211,7 @@ def test_a_certificate_user_with_the_ca_from_a_pipe(
         command = kvorumctl_command(cluster.endpoint(0), "migrate", "--from", address, *FINISH)
         subprocess.run(["bash", "-c", script, "bash", *command], cwd=ROOT, env=environment(), check=True)
         assert client.get("k")[0] == b"1"
-        assert "1 keys" in finish(cluster, "--to", address, *identity, "--insecure-skip-tls-verify", "--overwrite")
+        assert ": 1 key," in finish(cluster, "--to", address, *identity, "--insecure-skip-tls-verify", "--overwrite")
         for flags, text in ((identity, "CERTIFICATE_VERIFY_FAILED"), ([f"--cacert={files.ca_file}"], address)):
             done = kvorumctl_process(cluster.endpoint(0), "migrate", "--from", address, *flags)
             assert (done.code, text in done.err) == (2, True), done
