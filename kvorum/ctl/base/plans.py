@@ -367,7 +367,7 @@ def apply(
 
     try:
         with progress.bar(wording.activity) as update:
-            plan.apply(skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, f"{done} keys"))
+            plan.apply(skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, key_count(done)))
     except errors.KvorumError as error:
         _settle(plan)
         way_on = f"{changed_since()} {after_conflict(error)}" if isinstance(error, Conflict) else f" {resume}."
