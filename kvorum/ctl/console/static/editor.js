@@ -1,7 +1,7 @@
 // Keeps the editor's unsaved text, the *draft*, until it is saved or cancelled, or the tab is closed.
 //
 // A value can be a secret, so the draft is in sessionStorage, which only this tab reads. Its name there stands for the
-// cluster, the user and the key (changes.py). It has the query of the form in which it was begun, with the revision on
+// cluster and the key (changes.py). It has the query of the form in which it was begun, with the revision on
 // which it is based, so that saving a restored draft never overwrites a newer value. console.js removes a saved draft.
 "use strict";
 
