@@ -42,6 +42,8 @@ def families() -> list[tuple[type[KvorumError], str]]:
     found = []
     for family in (errors.Refused, errors.Unavailable, errors.Ambiguous):
         found += [(cls, family.__name__.lower()) for cls in family.__subclasses__()]
+    # also_ambiguous() makes further classes with these names, perhaps while another test file is collected.
+    found = [(cls, family) for cls, family in found if getattr(errors, cls.__name__, cls) is cls]
     own = (errors.Unreachable, errors.DeadlineExceeded, errors.ConnectionLost, KeyRefused, UndoError)  # not on the wire
     return [(cls, family) for cls, family in found if cls not in own and not cls.__module__.startswith("kvorum.ctl.")]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import inspect
+import textwrap
 from collections.abc import Callable, Iterator
 from dataclasses import fields
 from pathlib import Path
@@ -48,7 +49,7 @@ def names_read(function: Callable[..., Any]) -> set[str]:
     """The variables that the function reads, and the strings that it uses as an index or pass to `options.get`."""
     function = inspect.unwrap(function)
     function = inspect.getclosurevars(function).nonlocals.get("function", function)  # of with_settings
-    (definition,) = ast.parse(inspect.getsource(function)).body
+    (definition,) = ast.parse(textwrap.dedent(inspect.getsource(function))).body
     assert isinstance(definition, ast.FunctionDef)
     found = set()
     for node in (node for statement in definition.body for node in ast.walk(statement)):
