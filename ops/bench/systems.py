@@ -250,8 +250,10 @@ def running(system: str, count: int, under: Path, quota_gib: int = 0) -> Iterato
 
 
 def spawn(command: list[str], log: Path) -> subprocess.Popen[bytes]:
-    """Start a process that imports from this clone."""
-    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    """Start a process that imports from this clone. It gets none of the tests' settings, which the shell or an import
+    from tests/ may have put into the environment."""
+    inherited = {name: text for name, text in os.environ.items() if not name.startswith("TEST_KVORUM_")}
+    environment = {**inherited, "PYTHONPATH": str(ROOT)}
     with log.open("ab") as out:
         return subprocess.Popen(
             command, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True
