@@ -6,6 +6,7 @@ import contextlib
 import os
 import random
 import resource
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -28,6 +29,10 @@ METHOD = (
 LOAD, OVERWRITE = "write the new keys", "overwrite a third"
 REPLAY, SAVE, RESTORE = "a watch replays the history with `prev_kv`", "`snapshot save`", "restore"
 COMPACTION, HASH = "physical compaction", "`endpoint hashkv` after the compaction"
+RECOVERY = "from the backup until a get is served"
+RECOVERY_METHOD = (
+    "The restore and the member's start. etcd builds its index at the start, and kvorum during the restore."
+)
 GOALS = {LOAD: 1.2, OVERWRITE: 1.7, REPLAY: 1.5, SAVE: 2.5, RESTORE: 8.0, COMPACTION: 1.0, HASH: 2.0}
 
 
@@ -49,8 +54,10 @@ SIZES = {
 
 
 def run(options: Options) -> list[Table]:
+    etcd_build.program("etcdutl")  # its first build must not be timed
     rounds = 1 if options.quick else ROUNDS
     rows = []
+    recoveries = []
     for name, full in SIZES.items():
         size = full._replace(keys=full.keys // 20) if options.quick else full
         seconds: dict[tuple[str, str], list[float]] = defaultdict(list)
@@ -62,7 +69,9 @@ def run(options: Options) -> list[Table]:
         for operation, goal in GOALS.items():
             etcd, kvorum = (seconds[system, operation] for system in BOTH)
             rows.append(Row(f"{name}: {operation}", "s", etcd, kvorum, goal=Goal(goal)))
-    return [Table("CPU time", METHOD, rows)]
+        etcd, kvorum = (seconds[system, RECOVERY] for system in BOTH)
+        recoveries.append(Row(f"{name}: {RECOVERY}", "s", etcd, kvorum))
+    return [Table("CPU time", METHOD, rows), Table("elapsed time", RECOVERY_METHOD, recoveries)]
 
 
 def _round(system: str, size: Size, under: Path) -> dict[str, float]:
@@ -80,14 +89,18 @@ def _round(system: str, size: Size, under: Path) -> dict[str, float]:
         seconds |= {
             REPLAY: _server_seconds(cluster, partial(_replay, member, size)),
             SAVE: _server_seconds(cluster, partial(_save, member, file)),
-            RESTORE: _restore_seconds(restored, file),
         }
+        began = time.monotonic()
+        seconds[RESTORE] = _restore_seconds(restored, file)
+        restored.start([restored])
+        restored.wait_for_revision(revision)
+        seconds[RECOVERY] = time.monotonic() - began
+        Cluster(system, [restored]).wait_quiet()
         for operation, method, request in (
             (COMPACTION, "KV/Compact", pb.CompactionRequest(revision=revision, physical=True)),
             (HASH, "Maintenance/HashKV", pb.HashKVRequest()),
         ):
             seconds[operation] = _server_seconds(cluster, partial(member.call, method, request))
-        Cluster(system, [restored]).start()
         for one in member, restored:
             found = one.get(b"/keys/", range_end=b"/keys0", count_only=True)
             if (found.count, found.header.revision) != (size.keys, revision):
@@ -134,6 +147,7 @@ def _save(member: Member, file: Path) -> None:
 
 
 def _restore_seconds(member: Member, file: Path) -> float:
+    """The CPU time of restoring `file` into the member's data directory."""
     program = KVORUM if member.system == "kvorum" else [etcd_build.program("etcdutl")]
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     run_command([*program, "snapshot", "restore", str(file), *member.identity([member])], member.log)
