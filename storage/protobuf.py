@@ -96,6 +96,12 @@ def event_kv(event: bytes) -> bytes:
 
 def event_key(event: bytes) -> bytes:
     """The key inside an event that this module or the row encoder produced."""
+    start, end = _key_bounds(event)
+    return event[start:end]
+
+
+def _key_bounds(event: bytes) -> tuple[int, int]:
+    """The offsets at which an event's key begins and ends."""
     at = 3 if event[0] == _EVENT_TYPE_TAG else 1  # after the tag of the KeyValue
     while event[at] & 0x80:
         at += 1
@@ -111,15 +117,19 @@ def event_key(event: bytes) -> bytes:
             if event[at] < 128:
                 break
             shift += 7
-    return event[at + 1 : at + 1 + size]
+    return at + 1, at + 1 + size
 
 
 def creates_key(event: bytes) -> bool:
     """Whether a put's event created its key: create_revision and mod_revision, the two fields after the key, are
     equal."""
-    create = _skip_varint_field(event, _skip_varint_field(event, 0)) + len(event_key(event))
+    create = _key_bounds(event)[1]
     mod = _skip_varint_field(event, create)
-    return event[create + 1 : mod] == event[mod + 1 : _skip_varint_field(event, mod)]
+    # A varint's bytes say where it ends, so a difference in length shows as a different byte.
+    for at in range(1, mod - create):  # noqa: SIM110 - compiled, this allocates nothing
+        if event[create + at] != event[mod + at]:
+            return False
+    return True
 
 
 def _skip_varint_field(message: bytes, at: int) -> int:

@@ -463,15 +463,10 @@ class WatchDetach(NamedTuple):
     session: int
 
 
-ROW_BYTES = 512
-"""The bytes that each row of the history counts toward `HistoryRequest.bytes_max`, in addition to its size. Reading a
-row takes about as long as reading this many bytes."""
-
-
 class HistoryRequest(NamedTuple):
     """Asks for the stored changes from revision `first` on. The response ends after about `bytes_max` bytes, where each
-    row that is read counts ROW_BYTES extra. A `selection` (storage.mvcc.selected_history.pack) describes the changes
-    that the watchers want, and the response may then omit all others."""
+    row that is read counts storage.mvcc.history.ROW_BYTES extra. A `selection` (storage.mvcc.selected_history.pack)
+    describes the changes that the watchers want, and the response may then omit all others."""
 
     session: int
     id: int

@@ -357,7 +357,20 @@ class Groups:
 
 def event_field(change: ParsedChange, prev_kv: bool) -> bytes:
     """Encode a change as the `events` field of a WatchResponse, with the key's previous state if `prev_kv` is set."""
-    event = change.event
-    if prev_kv and change.prev:
-        event += tags.EVENT_PREV_KV + varint(len(change.prev)) + change.prev
-    return tags.WATCH_RESPONSE_EVENTS + varint(len(event)) + event
+    return event_fields([change], prev_kv)
+
+
+def event_fields(changes: list[ParsedChange], prev_kv: bool) -> bytes:
+    """Encode each change as `event_field` describes, and join them. Each value is copied only once."""
+    parts: list[bytes] = []
+    for change in changes:
+        event = change.event
+        prev = change.prev if prev_kv else b""
+        prev_head = tags.EVENT_PREV_KV + varint(len(prev)) if prev else b""
+        parts.append(tags.WATCH_RESPONSE_EVENTS)
+        parts.append(varint(len(event) + len(prev_head) + len(prev)))
+        parts.append(event)
+        if prev:
+            parts.append(prev_head)
+            parts.append(prev)
+    return b"".join(parts)

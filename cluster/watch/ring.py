@@ -11,8 +11,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 
-from cluster.ipc.message_types import ROW_BYTES
 from cluster.watch.broadcast import ParsedChange
+from storage.mvcc.history import ROW_BYTES
 from storage.mvcc.range_tombstones import RangeTombstone
 
 

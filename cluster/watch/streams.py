@@ -27,7 +27,7 @@ from cluster.ipc.owners import Owner
 from cluster.scheduler import Share
 from cluster.serving.budget import Holder
 from cluster.serving.connection import Connection
-from cluster.watch.broadcast import ParsedChange, WatchSpec, event_field
+from cluster.watch.broadcast import ParsedChange, WatchSpec, event_fields
 from cluster.watch.guard import Login
 from cluster.watch.range_index import RangeIndex
 from kvorum import etcd_pb2 as pb
@@ -220,7 +220,7 @@ class Parcel:
     def events(self) -> bytes:
         """All changes, encoded as the `events` fields of a WatchResponse."""
         if not self._events:
-            self._events = b"".join([event_field(change, self.prev_kv) for change in self.changes])
+            self._events = event_fields(self.changes, self.prev_kv)
         return self._events
 
     @property
@@ -244,7 +244,7 @@ class Parcel:
             self._responses_bytes = len(self.events)
             return
         for changes in by_revision(self.changes):
-            events = b"".join([event_field(change, self.prev_kv) for change in changes])
+            events = event_fields(changes, self.prev_kv)
             self._responses.append((header_of(changes[0].revision), events))
             self._responses_bytes += len(events)
 

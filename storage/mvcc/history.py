@@ -41,6 +41,10 @@ STEP_VALUES = 100
 
 STEP_BYTES = 1 << 20
 """The bytes of previous values after which a step of `revision_changes` ends."""
+ROW_BYTES: Final = 512
+"""The bytes that each change counts toward the *cost* of a read, in addition to its size. Reading a row takes about as
+long as reading this many bytes."""
+ANY_COST: Final = 1 << 60
 REVISION_BYTES_MAX = 16 << 20
 """The size above which `events` replaces the changes of one revision by a placeholder, unless the caller allows more. A
 revision with a single change is never replaced."""
@@ -228,14 +232,24 @@ def _entries_of(changes: Iterator[bytes]) -> Entries:
 
 
 def events(
-    engine: Engine, tombstones: RangeTombstones, first: int, last: int, max_bytes: int, compacted: int
+    engine: Engine,
+    tombstones: RangeTombstones,
+    first: int,
+    last: int,
+    max_bytes: int,
+    compacted: int,
+    enough: int = ANY_COST,
 ) -> list[Change]:
     """The changes of revisions `first` to `last` inclusive: as many whole revisions as fit into `max_bytes`, and at
     least one. Changes up to `compacted` have no previous value. A range tombstone is one change. A revision of several
     changes that is larger than both `max_bytes` and REVISION_BYTES_MAX is also returned as one change: an unbounded
-    tombstone that starts at WHOLE_REVISION. `revision_changes` expands both."""
+    tombstone that starts at WHOLE_REVISION. `revision_changes` expands both.
+
+    The read also ends after the revision with which its cost (ROW_BYTES) reaches `enough`. That wastes no work, whereas
+    a revision that does not fit is read in part and then dropped.
+    """
     rows = engine.scan(row_keys.revision_key(first, 0), row_keys.revision_key(last + 1, 0))
-    return changes_in(engine, tombstones, rows, max_bytes, lambda revision, event: revision > compacted)
+    return changes_in(engine, tombstones, rows, max_bytes, lambda revision, event: revision > compacted, enough)
 
 
 def changes_in(
@@ -244,6 +258,7 @@ def changes_in(
     rows: Iterator[tuple[bytes, bytes]],
     max_bytes: int,
     wants_prev: Callable[[int, bytes], bool],
+    enough: int,
 ) -> list[Change]:
     """The changes in these `r` rows, with the size limits that `events` describes. `wants_prev(revision, event)` says
     whether to load a change's previous value."""
@@ -261,12 +276,12 @@ def changes_in(
             whole = len(changes)
             before = None
             puts = 0
-            if changes and size + len(event) > max_bytes:
+            if changes and (size + len(event) > max_bytes or size + ROW_BYTES * whole >= enough):
                 return changes
         if sub == puts and not protobuf.is_deletion(event):
             puts += 1
         prev = b""
-        if wants_prev(main, event) and _may_have_prev(event, follows_puts=sub < puts):
+        if _may_have_prev(event, follows_puts=sub < puts) and wants_prev(main, event):
             if before is None:
                 before = HistoricalState(engine, tombstones, main - 1)
             prev = before.get_with(cursor, protobuf.event_key(event)) or b""

@@ -4,7 +4,8 @@ Table `r` has the events by revision, and `h` indexes them by key (storage.row_k
 stop at a long run of deleted rows instead of crossing it (storage.engine.base.Probe).
 
 Opening a cursor costs several seeks, and a seek or a get costs about ten steps. Keys that are written in order have
-neighbouring rows in both tables, so a lookup tries to step there first. Pure.
+neighbouring rows in both tables, so a lookup tries to step there first. While that keeps failing, as for keys in random
+order, it is tried ever more rarely. Pure.
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ class HistoryCursor:
         self._engine = engine
         self._probe: Probe | None = None
         self._reached = b""  # the key at `_probe`, if `first` has left it at a row
+        self._failures = 0  # the attempts in a row in which steps have not reached the row
+        self._pause = 0  # the number of next attempts that are left out
         self._events: Probe | None = None
         self._main = -1  # the revision of the last event
         self._sub = -1  # its sub-revision
@@ -45,11 +48,18 @@ class HistoryCursor:
     def _step_to(self, start: bytes) -> tuple[bytes, bytes] | None:
         """The first `h` row from `start` on, if the cursor reaches it within STEPS_MAX rows. Otherwise None, and the
         caller must seek."""
-        if self._probe is not None and b"" < self._reached < start:
-            for _ in range(STEPS_MAX):
-                row = self._probe.next_row()
-                if row is None or row[0] >= start:
-                    return row
+        if self._probe is None or not b"" < self._reached < start:
+            return None
+        if self._pause:
+            self._pause -= 1
+            return None
+        for _ in range(STEPS_MAX):
+            row = self._probe.next_row()
+            if row is None or row[0] >= start:
+                self._failures = 0
+                return row
+        self._pause = self._failures * self._failures
+        self._failures += 1
         return None
 
     def event(self, key: bytes) -> bytes | None:

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from storage import protobuf, row_keys
 from storage.engine.base import Engine
-from storage.mvcc.history import Change, changes_in
+from storage.mvcc.history import ANY_COST, Change, changes_in
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, tombstone_of
 
 FIRST_ROWS = 64
@@ -32,6 +32,8 @@ STEP_ROWS = 200
 """The most rows that the search by key reads in one step."""
 ROW_BYTES: Final = 256
 """The number of bytes that cost as much to read as one row."""
+DROPPED_BYTES: Final = 16 << 10
+"""The bytes of other changes after which a step by revision ends, so that the search by key can use its credit."""
 SKIPPED_MAX = 4
 """The number of unneeded versions of a key after which the search seeks past the others."""
 POSITIONS_MAX = 10_000
@@ -101,21 +103,23 @@ class SelectedHistory:
         ]
         self._exhausted_at = 0  # the revision up to which the step's rows have been consumed entirely
 
-    def step(self, max_bytes: int) -> list[Change]:
+    def step(self, max_bytes: int, enough: int = ANY_COST) -> list[Change]:
         """The next selected changes, as storage.mvcc.history.events returns them, but possibly none. Advances `covered`
         by at least one revision."""
         self.overhead = 0
         self._exhausted_at = 0
         if self._unsearched:
             self._search()
-        rows = self._by_revision(max_bytes) if self._unsearched else self._by_key()
-        changes = changes_in(self._engine, self._tombstones, rows, max_bytes, self._wants_prev)
+        rows = self._by_revision(min(max_bytes, DROPPED_BYTES)) if self._unsearched else self._by_key()
+        changes = changes_in(self._engine, self._tombstones, rows, max_bytes, self._wants_prev, enough)
         # If the size limit has left rows unconsumed, only the revisions that were returned are covered.
         self.covered = self._exhausted_at or changes[-1].revision
         return changes
 
     def _wants_prev(self, revision: int, event: bytes) -> bool:
-        return bool(self._with_prev) and _selects(self._with_prev, event)
+        """Whether the previous value of a selected change is wanted."""
+        count = len(self._with_prev)
+        return count == len(self._selection) or (count > 0 and _selects(self._with_prev, event))
 
     def _hit(self, tombstone: RangeTombstone) -> bool:
         """Whether the tombstone overlaps a selected range whose deletions are wanted."""
@@ -130,21 +134,24 @@ class SelectedHistory:
         key. The scan ends between two revisions once it has dropped `max_bytes`."""
         start, end = row_keys.revision_key(self.covered + 1, 0), row_keys.revision_key(self.last + 1, 0)
         dropped = 0
-        current = 0
+        final = 0  # the revision in which `dropped` has reached the limit
         for row, event in self._engine.scan(start, end):
-            main, sub = row_keys.revision_position(row)
-            if main != current and dropped >= max_bytes:
-                self._exhausted_at = current
+            if final and row_keys.revision_position(row)[0] != final:
+                self._exhausted_at = final
                 return
-            current = main
-            is_tombstone = protobuf.is_range_tombstone(event)
-            if self._hit(tombstone_of(event, sub)) if is_tombstone else _selects(self._selection, event):
+            if protobuf.is_range_tombstone(event):
+                is_selected = self._hit(tombstone_of(event, row_keys.revision_position(row)[1]))
+            else:
+                is_selected = _selects(self._selection, event)
+            if is_selected:
                 yield row, event
             else:
                 cost = 1 + len(event) // ROW_BYTES
                 dropped += cost * ROW_BYTES
                 self._credit += cost
                 self.overhead += cost
+                if dropped >= max_bytes:
+                    final = row_keys.revision_position(row)[0]
         self._exhausted_at = self.last
 
     def _by_key(self) -> Iterator[tuple[bytes, bytes]]:

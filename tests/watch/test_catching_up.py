@@ -7,10 +7,10 @@ from random import Random
 
 import pytest
 
-from cluster.ipc.message_types import ROW_BYTES
 from cluster.watch import catch_up
 from cluster.watch.ring import Ring
 from kvorum.wire import Kind
+from storage.mvcc.history import ROW_BYTES
 from storage.sizes.memory import SIZES
 from tests.support.sizes import scale_budget
 from tests.watch.crowd import GATEWAY, Crowd, Place, Watch

@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 
 from cluster.apply import watch_feed
-from cluster.ipc.message_types import ROW_BYTES, History, HistoryRequest, WatchAttach, WatchAttached
+from cluster.ipc.message_types import History, HistoryRequest, WatchAttach, WatchAttached
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage import protobuf
 from storage.keyspace import Change
 from storage.mvcc import range_tombstones, selected_history
+from storage.mvcc.history import ROW_BYTES
 from storage.mvcc.selected_history import Selected, SelectedHistory, pack
 from tests.watch.harness import World
 
@@ -141,6 +142,14 @@ def test_previous_values_are_not_read_for_the_sake_of_another_watcher() -> None:
     assert cost(world, 1, start_revision=3)["bytes"] < 1000
 
 
+@pytest.mark.parametrize("size", [4096, 7000])
+def test_a_replay_reads_each_value_about_once(size: int) -> None:
+    world = World()
+    put(world, (keys(b"w", 10) + keys(b"w", 10)[::-1]) * 10, size)
+    read = cost(world, 200, start_revision=1, prev_kv=True)
+    assert read["bytes"] <= 1.15 * (200 + 190) * size
+
+
 @pytest.mark.parametrize("start", [1, 4])
 def test_a_watcher_that_arrives_during_a_request_for_other_keys_misses_nothing(start: int) -> None:
     world = World()
@@ -172,6 +181,44 @@ def selected(changes: list[Change], selection: list[Selected]) -> Iterator[tuple
             yield change.revision, change.event, change.prev if any(one.prev for one in found) else b""
 
 
+@pytest.mark.parametrize("selection", [b"", pack([Selected(b"", b"", True, True, True)])], ids=["all", "selected"])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_replay_has_the_previous_values_of_a_model_and_bounded_responses(seed: int, selection: bytes) -> None:
+    rng, world = random.Random(seed), World()
+    latest: dict[bytes, bytes] = {}
+    expected = []
+    for _ in range(60):
+        chosen = rng.sample(keys(b"w", 60), rng.choice([1, 1, 3, 30]))
+        if rng.random() < 0.3:
+            chosen.sort()
+        operations = []
+        for key in chosen:
+            if key in latest and rng.random() < 0.1:
+                operations.append(pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key)))
+                expected.append((key, b"", latest.pop(key)))
+            else:
+                value = rng.randbytes(rng.choice([1, 200, 3000]))
+                operations.append(pb.RequestOp(request_put=pb.PutRequest(key=key, value=value)))
+                expected.append((key, value, latest.get(key, b"")))
+                latest[key] = value
+        world.commit((Method.TXN, pb.TxnRequest(success=operations).SerializeToString()))
+    world.feed.handle(WatchAttach(1, 1), 1)
+    session = next(one.session for one in world.to_watch if isinstance(one, WatchAttached))
+    first, replayed = 1, []
+    while first <= world.keyspace.revision:
+        bytes_max = rng.choice([1, 2000, 20_000, 100_000])
+        world.feed.handle(HistoryRequest(session, 1, first, bytes_max, selection), 1)
+        history = world.to_watch.pop()
+        assert isinstance(history, History)
+        before_last = [one for one in history.changes if one.revision < history.changes[-1].revision]
+        assert sum(ROW_BYTES + len(one.event) + len(one.prev) for one in before_last) < bytes_max
+        for change in history.changes:
+            kv = pb.Event.FromString(change.event).kv
+            replayed.append((kv.key, kv.value, pb.KeyValue.FromString(change.prev).value))
+        first = history.covered + 1
+    assert replayed == expected
+
+
 @pytest.mark.soak(except_every=10)
 @pytest.mark.parametrize("seed", range(30))
 def test_selected_history_equals_the_filtered_history(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -183,9 +230,9 @@ def test_selected_history_equals_the_filtered_history(seed: int, monkeypatch: py
     rng, world, reached = random.Random(seed), World(), Counter[str]()
     store, names, step = world.keyspace, [b"a", b"a\0", b"a\0\0", b"b", b"c", b"cc", b"d", b"e"], SelectedHistory.step
 
-    def counted_step(self: SelectedHistory, max_bytes: int) -> list[Change]:
+    def counted_step(self: SelectedHistory, max_bytes: int, enough: int) -> list[Change]:
         last, searching = self.last, bool(self._unsearched)
-        changes = step(self, max_bytes)
+        changes = step(self, max_bytes, enough)
         if self._unsearched:
             reached["by revision"] += 1
         elif searching:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import pytest
 
 from cluster.apply import watch_feed
-from cluster.ipc.message_types import ROW_BYTES, History, HistoryRequest
+from cluster.ipc.message_types import History, HistoryRequest
 from cluster.serving import budget, intake, outbox
 from cluster.watch import catch_up, clients, response_rates
 from cluster.watch.range_index import RangeIndex
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
+from storage.mvcc.history import ROW_BYTES
 from storage.sizes.memory import SIZES
 from tests.support.sizes import scale_budget
 from tests.watch.crowd import GATEWAY, TURN_STEPS, Crowd, Watch
