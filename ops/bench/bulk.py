@@ -33,7 +33,7 @@ RECOVERY = "from the backup until a get is served"
 RECOVERY_METHOD = (
     "The restore and the member's start. etcd builds its index at the start, and kvorum during the restore."
 )
-GOALS = {LOAD: 1.2, OVERWRITE: 1.7, REPLAY: 1.5, SAVE: 2.5, RESTORE: 8.0, COMPACTION: 1.0, HASH: 2.0}
+GOALS = {LOAD: 1.2, OVERWRITE: 1.7, REPLAY: 1.2, SAVE: 2.5, RESTORE: 8.0, COMPACTION: 1.0, HASH: 2.0}
 
 
 class Size(NamedTuple):
