@@ -17,6 +17,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
 from kvorum import results, txn
+from kvorum.core import range_columns
 from kvorum.core.ignored_arguments import warn_ignored
 from kvorum.errors import Ambiguous, Code
 from kvorum.results import Alarm, KVMetadata, Member, Status, TxnResult
@@ -121,10 +122,6 @@ def _first(reply: bytes) -> tuple[bytes | None, KVMetadata | None]:
     return results.pair(response.kvs[0], response.header) if response.kvs else (None, None)
 
 
-def _pairs(reply: bytes) -> list[tuple[bytes, KVMetadata]]:
-    return results.pairs(pb.RangeResponse.FromString(reply))
-
-
 def get(key: Key, **options: Unpack[Options]) -> Request[tuple[bytes | None, KVMetadata | None]]:
     """(value, KVMetadata) of a key. (None, None) if it does not exist. For the options see RangeOptions."""
     return _range(key, None, options, _first)
@@ -137,7 +134,7 @@ def get_response(key: Key, **options: Unpack[Options]) -> Request[pb.RangeRespon
 
 def get_prefix(prefix: Key, **options: Unpack[Options]) -> Request[list[tuple[bytes, KVMetadata]]]:
     """(value, KVMetadata) of every key that starts with `prefix`, sorted by key unless the options say otherwise."""
-    return _range(*txn.prefix_range(prefix), options, _pairs)
+    return _range(*txn.prefix_range(prefix), options, range_columns.pairs)
 
 
 def get_prefix_response(prefix: Key, **options: Unpack[Options]) -> Request[pb.RangeResponse]:
@@ -147,7 +144,7 @@ def get_prefix_response(prefix: Key, **options: Unpack[Options]) -> Request[pb.R
 
 def get_range(start: Key, end: Key, **options: Unpack[Options]) -> Request[list[tuple[bytes, KVMetadata]]]:
     """(value, KVMetadata) of every key in [start, end). An end of b"\\0" is the end of the keyspace."""
-    return _range(start, end, options, _pairs)
+    return _range(start, end, options, range_columns.pairs)
 
 
 def get_range_response(start: Key, end: Key, **options: Unpack[Options]) -> Request[pb.RangeResponse]:
@@ -157,7 +154,7 @@ def get_range_response(start: Key, end: Key, **options: Unpack[Options]) -> Requ
 
 def get_all(**options: Unpack[Options]) -> Request[list[tuple[bytes, KVMetadata]]]:
     """(value, KVMetadata) of every key in the store."""
-    return _range(b"\0", b"\0", options, _pairs)
+    return _range(b"\0", b"\0", options, range_columns.pairs)
 
 
 def get_all_response(**options: Unpack[Options]) -> Request[pb.RangeResponse]:
