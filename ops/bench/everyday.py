@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import resource
-import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -14,15 +11,14 @@ from pathlib import Path
 
 from cluster.certificates import issuing
 from kvorum import etcd_pb2 as pb
-from ops.bench import broadcasts, cores, loads, rounds
+from ops.bench import broadcasts, cores, loads, one_command, rounds
 from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.systems import BOTH, Cluster, cpu_seconds, created
 from ops.bench.workloads import Plan, Workload
-from tests import etcd_build
 
 PLAN = Plan(rounds=7, warmup_seconds=0.5, window_seconds=2.0, keys=2000, value_bytes=3000)
 USER = "app"
-COMMANDS, WATCHING_CLIENTS = 10, 1000
+WATCHING_CLIENTS = 1000
 METHOD = (
     "Three members with mutual TLS, a user who is not root, and 2,000 keys of 3 KB. An *update* is a get and then a "
     "compare-and-put, while each of the callers' three connections watches all keys with `prev_kv`, and 60 quiet "
@@ -45,7 +41,7 @@ def run(options: Options) -> list[Table]:
 
 def table(plan: Plan, under: Path) -> Table:
     with filled(plan, under) as clusters:
-        commands = _in_turns(plan, clusters, _command_seconds)
+        command = one_command.row(clusters, plan.rounds)
         for cluster in clusters.values():
             enable_users(cluster)
         one, eight, paced, pages = (rounds.alternate(plan, load, clusters) for load in (ONE, EIGHT, PACED, PAGES))
@@ -56,7 +52,7 @@ def table(plan: Plan, under: Path) -> Table:
         paced.row("server CPU time per update, at 50 a second", "µs", lambda turn: turn.window_cpu_us, 0.8),
         pages.row("pages of 20 keys/s, 8 callers", "/s", lambda turn: turn.per_second, 1.4),
         Row("idle: the three members' share of one CPU", "%", *idle, goal=Goal(1)),
-        Row("CPU time of one command", "s", *commands, goal=Goal(5)),
+        command,
     ]
     return Table("everyday load", METHOD, rows)
 
@@ -122,15 +118,3 @@ def _idle_percent(cluster: Cluster, seconds: float) -> float:
     before = cpu_seconds(pids)
     time.sleep(seconds)
     return 100 * (cpu_seconds(pids) - before) / seconds
-
-
-def _command_seconds(cluster: Cluster) -> float:
-    member = cluster.members[0]
-    command = [str(Path(sys.executable).with_name("kvorumctl")), f"--endpoints={member.native}"]
-    if cluster.system == "etcd":
-        command = [str(etcd_build.program("etcdctl")), f"--endpoints={member.endpoint}"]
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    for _ in range(COMMANDS):
-        subprocess.run([*command, "get", "key-00000001"], check=True, stdout=subprocess.DEVNULL)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) / COMMANDS
