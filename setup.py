@@ -110,7 +110,7 @@ TOOLS = ["auditwheel", "patchelf", "pip", "py-rattler", "pyelftools", "uv"]
 """Tools that ops/package.sh and ops/lock.sh install into separate environments."""
 
 SUMMARY = "a replicated key-value and coordination store with etcd's API"
-CTL = "kvorumctl = kvorum.ctl.main:main"
+CTL = "kvorumctl = kvorum.ctl.launcher:launch"
 SERVER = "kvorum = kvorum_server:main"
 MANUAL = (
     *("*.md", "LICENSE", "docs/**/*.md", "docs/*/*.png", "docs/*/*.svg", "kvorum/*.proto", "kvorum/examples/[!_]*.py"),

@@ -18,10 +18,10 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import os
+import pathlib
 import re
 import stat
 from collections.abc import Callable
-from pathlib import Path
 from typing import NamedTuple
 
 from kvorum._shared import host_port, key_text
@@ -206,12 +206,12 @@ class Keyring:
         return read_node_key(self._used_file) is not None and is_loopback(address)
 
 
-def _absolute(path: str | os.PathLike[str] | None) -> Path | None:
+def _absolute(path: str | os.PathLike[str] | None) -> pathlib.Path | None:
     """The path for later reads, when the program may have changed its directory.
 
     Links are not resolved: Kubernetes replaces secrets by changing one.
     """
-    return Path(path).absolute() if path else None
+    return pathlib.Path(path).absolute() if path else None
 
 
 def _read_argument[T](
@@ -231,8 +231,8 @@ def _read_argument[T](
 
 
 def _load_public(path: str | os.PathLike[str]) -> bytes:
-    return key_text.parse_file(os.fspath(path), Path(path).read_bytes())[0]
+    return key_text.parse_file(os.fspath(path), pathlib.Path(path).read_bytes())[0]
 
 
 def _load_pair(path: str | os.PathLike[str]) -> tuple[bytes, bytes]:
-    return key_text.parse_secret_file(os.fspath(path), Path(path).read_bytes())
+    return key_text.parse_secret_file(os.fspath(path), pathlib.Path(path).read_bytes())

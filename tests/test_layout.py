@@ -30,7 +30,7 @@ CLIENT_LAYERS = {
 }
 """The folders and top-level modules of kvorum, lowest first, also within a layer (kvorum/__init__.py)."""
 
-CTL_LAYERS = "values base kv leases history files copying cluster backup auth migration console main __init__"
+CTL_LAYERS = "values base kv leases history files copying cluster backup auth migration console main launcher __init__"
 """The folders and modules of kvorum/ctl/, lowest first. They come after all other parts of kvorum."""
 
 SHARED = {f"kvorum.{name}" for each in ("protocol", "shared libraries") for name in CLIENT_LAYERS[each].split()}

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
+import pathlib
 from collections.abc import Iterable
-from pathlib import Path
 
 from kvorum._connections.transport import NO_GREEN_GRPC, has_green_threads
 from kvorum.core.client_urls import Chosen, ClientUrl, GrpcOptions, Tls, with_argument_names
@@ -80,7 +80,7 @@ def _path(argument: str, file: File | None) -> str:
         return ""
     if not os.fspath(file):  # an unset variable must not turn TLS off
         raise ValueError(f"{argument} is empty: give the path of a file, or None")
-    return str(Path(file).absolute())
+    return str(pathlib.Path(file).absolute())
 
 
 def _host_and_port(endpoints: str | Iterable[str], host: str | None, port: int | str | None) -> str:

@@ -7,7 +7,7 @@ caller's roles. The semantics are etcd's (v3 API: Auth).
 
 from __future__ import annotations
 
-from base64 import b64encode
+import base64
 from collections.abc import Callable
 
 from google.protobuf.message import Message
@@ -87,7 +87,7 @@ def add_user(
     request = pb.AuthUserAddRequest(name=name, password=password, options=pb.UserAddOptions(no_password=no_password))
     if hash:
         request.is_hashed = True
-        request.hashedPassword = b64encode(hash).decode()
+        request.hashedPassword = base64.b64encode(hash).decode()
         request.password = request.hashedPassword  # a member without `is_hashed` refuses this as too long
     return _write(Method.USER_ADD, request, pb.AuthUserAddResponse, timeout)
 

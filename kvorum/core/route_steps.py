@@ -39,16 +39,19 @@ class NotNamed:
     reason: str
 
 
+@dataclass(frozen=True)
+class _WithoutFields:
+    """An event or action that equals only those of its own class. A dataclass for each would slow the import down."""
+
+
 # ---- events
 
 
-@dataclass(frozen=True)
-class Begun:
+class Begun(_WithoutFields):
     """The first event."""
 
 
-@dataclass(frozen=True)
-class Opened:
+class Opened(_WithoutFields):
     """A socket has been opened for the last Open. For a host name, this happens once for each address that is tried."""
 
 
@@ -59,8 +62,7 @@ class NotOpened:
     reason: str
 
 
-@dataclass(frozen=True)
-class Connected:
+class Connected(_WithoutFields):
     """The socket's handshake is done."""
 
 
@@ -93,16 +95,19 @@ class KeyRead:
 
 @dataclass(frozen=True)
 class LookedUp:
+    """The result of LookUp."""
+
     result: Named | NotNamed
 
 
 @dataclass(frozen=True)
 class Probed:
+    """The result of Probe."""
+
     result: Named | NotNamed
 
 
-@dataclass(frozen=True)
-class TimedOut:
+class TimedOut(_WithoutFields):
     """The route's `silent_at` has come."""
 
 
@@ -123,23 +128,22 @@ class Open:
     node_key: Curve | None = None
 
 
-@dataclass(frozen=True)
-class LookUp:
+class LookUp(_WithoutFields):
     """Close the socket, and ask the endpoint over HTTP for its native port."""
 
 
-@dataclass(frozen=True)
-class Probe:
+class Probe(_WithoutFields):
     """Ask as for LookUp, but keep the socket."""
 
 
 @dataclass(frozen=True)
 class ReadKey:
+    """Read the node key from this file."""
+
     path: str
 
 
-@dataclass(frozen=True)
-class Accept:
+class Accept(_WithoutFields):
     """Pass the response to the channel, which checks it with Route.read_hello()."""
 
 

@@ -1,6 +1,6 @@
 """kvorumctl, the command line client. Its commands, flags, output and exit codes are etcdctl's (3.7).
 
-`main.py` lists the commands, and imports only the one that runs. Each feature has a folder:
+`launcher.py` starts `main.py`, which lists the commands and imports only the one that runs. Each feature has a folder:
 
     kv/          read, write, watch and search keys
     leases/      leases, locks and elections

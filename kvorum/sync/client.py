@@ -34,11 +34,11 @@ from kvorum.sync.namespace import View
 from kvorum.sync.pipeline import Pipeline
 from kvorum.sync.snapshot import download
 from kvorum.sync.watch import WatchMethods
-from kvorum.sync.watch_thread import WatchThread
 from kvorum.txn import Key, Transactions, Txn
 
 if TYPE_CHECKING:
     from kvorum.recipes import Lock, Update
+    from kvorum.sync.watch_thread import WatchThread
     from kvorum.undo import Difference, Plan, UndoOptions
 
 __all__ = ["SUBMITTED_MAX", "Client", "client"]
@@ -409,6 +409,8 @@ class Client(BaseClient, RequestMethods, WatchMethods, BrowseMethods):
         self.close()
 
     def _watch_thread(self) -> WatchThread:
+        from kvorum.sync.watch_thread import WatchThread  # lazily, to keep the import of the client fast
+
         self._engine.adopt()
         with self._starting:
             if self._watches is None:

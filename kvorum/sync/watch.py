@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Unpack
+from typing import TYPE_CHECKING, Unpack
 
 from kvorum._client.wakeup import Mailbox
 from kvorum.core.ignored_arguments import warn_ignored
@@ -13,8 +13,10 @@ from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.watch import CLOSED, Delivery, State, Watch, WatchOptions
 from kvorum.errors import Code, KvorumError, Refused, WatchTimedOut
 from kvorum.results import Event, WatchResponse
-from kvorum.sync.watch_thread import WatchThread
 from kvorum.txn import Key
+
+if TYPE_CHECKING:
+    from kvorum.sync.watch_thread import WatchThread
 
 __all__ = ["Callback", "Responses"]
 

@@ -16,7 +16,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, fields
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any
 
 import click
@@ -193,7 +193,7 @@ class Command(GoFlags):
 
     def shared_params(self) -> list[click.Parameter]:
         own = {name for param in self.params for name in param.opts}
-        return [param for param in global_options(top=False) if not own & set(param.opts)]
+        return [param for param in _subcommand_options() if not own & set(param.opts)]
 
 
 class LineCommand(GoFlags):
@@ -210,7 +210,7 @@ class Group(GoFlags, click.Group):
     command_class = Command
 
     def shared_params(self) -> list[click.Parameter]:
-        return [] if self.name == "kvorumctl" else global_options(top=False)
+        return [] if self.name == "kvorumctl" else list(_subcommand_options())
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
@@ -221,6 +221,12 @@ class Group(GoFlags, click.Group):
         if (self.name, args[0]) in _SERVER_COMMANDS and not ctx.resilient_parsing:
             raise Failure(Exit.ERROR, "a restore runs on each member's machine: use `kvorum snapshot restore`")
         return super().resolve_command(ctx, args)
+
+
+@cache
+def _subcommand_options() -> tuple[click.Parameter, ...]:
+    """The global flags after a command's name. All commands share these objects, which hold no values."""
+    return tuple(global_options(top=False))
 
 
 def global_options(*, top: bool) -> list[click.Parameter]:

@@ -22,7 +22,6 @@ from kvorum.ctl.base import go_format, long_calls
 from kvorum.ctl.base.errors import Exit, Failure, warn
 from kvorum.ctl.base.options import Command, LineCommand, Settings, with_settings
 from kvorum.ctl.base.parameter_types import Bytes, Revision
-from kvorum.ctl.kv import txn_parser
 from kvorum.sync.client import Client
 from kvorum.wire import Method
 
@@ -282,6 +281,8 @@ def operation(line: str) -> pb.RequestOp:
     Raises:
       Failure: the line is not a valid put, get or del.
     """
+    from kvorum.ctl.kv import txn_parser  # imported lazily to keep the start of `get` fast
+
     words = [os.fsdecode(word) for word in txn_parser.words(line)]
     if not words or words[0] not in _OPERATIONS:
         raise Failure(Exit.INVALID_INPUT, f"invalid txn request: {line.strip()}")
@@ -302,6 +303,8 @@ def read_txn(lines: Iterator[str], prompt: Callable[[str], None]) -> pb.TxnReque
     Raises:
       Failure: a line is malformed, or the input ends too early.
     """
+    from kvorum.ctl.kv import txn_parser
+
     prompt("compares:")
     compares = [txn_parser.compare(line) for line in txn_parser.part(lines, "comparisons")]
     prompt("success requests (get, put, del):")
