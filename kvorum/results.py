@@ -275,7 +275,8 @@ def event(wire: pb.Event) -> Event:
 
 def pair(kv: pb.KeyValue, header: pb.ResponseHeader) -> tuple[bytes, KVMetadata]:
     """(value, metadata), which is how python-etcd3 returns a key."""
-    return kv.value, KVMetadata(kv.key, kv.create_revision, kv.mod_revision, kv.version, kv.lease, header)
+    fields = kv.key, kv.create_revision, kv.mod_revision, kv.version, kv.lease, header
+    return kv.value, tuple.__new__(KVMetadata, fields)  # skips the constructor, which is written in Python
 
 
 def pairs(answer: pb.RangeResponse) -> list[tuple[bytes, KVMetadata]]:
