@@ -109,7 +109,7 @@ LOADS = (
     Load("filtered", "lists/s of the 3,000 of 30,000 keys modified since a revision", LISTERS, 0.8, _overwrite_share),
     Load("json", "lists/s of 30,000 keys as JSON", LISTERS, 0.8),
     Load("past-count", f"counts/s of 30,000 keys, {CHANGES} revisions back", WORKERS, 1, _change_some),
-    Load("past-list", "lists/s of 50 keys with 1,000 versions each, one revision back", WORKERS, 0.7, _write_versions),
+    Load("past-list", "lists/s of 50 keys with 1,000 versions each, one revision back", WORKERS, 1, _write_versions),
     Load("mutex", "hand-overs/s of one mutex among 1,000 sessions", FULL.sessions, 1.2),
 )
 """The queue is first, because the history of other rows would make RocksDB compact its deletion markers."""

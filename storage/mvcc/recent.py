@@ -7,6 +7,8 @@ Such a read visits no key that was already deleted at its revision, and no old v
 reads. The newest creations and deletions are in memory, up to a fixed size. An older revision, one before the start
 of the process, and a range that a later range tombstone overlaps are read from the history alone.
 
+A lookup in the history takes a seek and a get. Keys that were written in order need neither (Successors).
+
 A *range tombstone* is a deletion of many keys that is stored as one change, so its keys are not logged here. Pure.
 """
 
@@ -15,8 +17,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Final
 
-from storage import key_values, row_keys
-from storage.engine.base import Engine, Rows
+from storage import key_values, protobuf, row_keys
+from storage.engine.base import Engine, Probe, Rows
 from storage.mvcc.history import HistoricalState
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
@@ -85,6 +87,77 @@ class RecentKeys:
         return len(self.created.since(revision, start, end)) - len(self.deleted.since(revision, start, end))
 
 
+class Successors:
+    """Finds the KeyValues at `revision` of keys that were written in key order, as by one transaction or an import.
+
+    Their changes are consecutive `r` rows. Once lookups in the history have shown such a run, the next row is a guess
+    for the next key, which `_is_state_at` confirms. Each wrong guess doubles the length of the run that must be seen
+    first, until a guess is right, so keys in another order cause few of them.
+    """
+
+    def __init__(self, engine: Engine, revision: int) -> None:
+        self._engine = engine
+        self._revision = revision
+        self._main = -1  # the revision of the last change that was looked up
+        self._sub = -1  # its sub-revision
+        self._run = 0  # how many lookups in a row have found the successor of the previous one
+        self._run_min = 1
+        self._rows: Probe | None = None
+        self._is_positioned = False  # whether the next row of `_rows` is the guess
+
+    def looked_up(self, row: bytes) -> None:
+        """Record that a lookup in the history has found the change with the `r` key `row`."""
+        main, sub = row_keys.revision_position(row)
+        is_next = sub == self._sub + 1 if main == self._main else main == self._main + 1 and sub == 0
+        self._run = self._run + 1 if is_next else 0
+        self._main = main
+        self._sub = sub
+        self._is_positioned = False
+
+    def find(self, latest: bytes) -> bytes | None:
+        """The KeyValue at `revision` of a key that has been overwritten since, or None if the caller must look it up.
+        `latest` is the key's latest KeyValue or its brief."""
+        # A step loads its value, which the caller might not need. That is only cheap for small ones.
+        if self._run < self._run_min or key_values.size_of(latest) >= row_keys.LARGE_BYTES:
+            return None
+        row = self._next_row()
+        if row is not None and not protobuf.is_deletion(row[1]):
+            kv = protobuf.event_kv(row[1])
+            if _is_state_at(self._revision, kv, latest):
+                self._run_min = 1
+                return kv
+        self._run = 0
+        self._run_min *= 2
+        return None
+
+    def _next_row(self) -> tuple[bytes, bytes] | None:
+        """The `r` row after the last change that was looked up or guessed, unless it is later than `revision`."""
+        rows = self._rows
+        if rows is None or not self._is_positioned:
+            start = row_keys.revision_key(self._main, self._sub + 1)
+            if rows is None:
+                rows = self._engine.probe(start, row_keys.revision_key(self._revision + 1, 0))
+                self._rows = rows
+            else:
+                rows.seek(start)
+            self._is_positioned = True
+        return rows.next_row()
+
+
+def _is_state_at(revision: int, kv: bytes, latest: bytes) -> bool:
+    """Whether `kv`, which was put at or before `revision`, is certain to be the state at `revision` of the key whose
+    latest KeyValue, `latest`, was put after it.
+
+    A revision puts a key at most once (storage.state.requests). So with the same create_revision, the key has not
+    been deleted in between. Nor was it put again up to `revision`, if `kv` is of that revision or the previous version.
+    """
+    create, mod, version = key_values.numbers_of(kv)
+    latest_create, _, latest_version = key_values.numbers_of(latest)
+    if create != latest_create or (mod != revision and version + 1 != latest_version):
+        return False
+    return key_values.key_of(kv) == key_values.key_of(latest)
+
+
 class RecentState(HistoricalState):
     """The keys at a past revision, derived from the latest state. `recent` must have all creations and deletions since
     that revision. A handle, which `load` turns into a KeyValue, comes from the latest state for an unchanged key, and
@@ -127,6 +200,7 @@ class RecentState(HistoricalState):
     def _undone(self, latest: Entries, deleted: list[bytes], history: Rows) -> Entries:
         """Yield the entries of `latest` with the changes after this state's revision undone. `deleted` has the keys
         that were deleted since then, in descending order."""
+        successors = Successors(self._engine, self._revision)
         for entry in latest:
             if entry is None:
                 yield None
@@ -136,26 +210,33 @@ class RecentState(HistoricalState):
             while deleted and deleted[-1] <= entry[0][1:]:
                 key = deleted.pop()
                 was_deleted = key == entry[0][1:]
-                yield self._entry(history, key)
+                yield self._entry(history, successors, key)
             create, mod, _ = key_values.numbers_of(entry[1])
             if mod <= self._revision:
                 yield entry
-            elif not was_deleted:
-                # The key was created since then, or its value at that time is in the history.
-                yield None if create > self._revision else self._entry(history, entry[0][1:])
+            elif was_deleted:
+                continue
+            elif create > self._revision:
+                yield None
+            elif (kv := successors.find(entry[1])) is not None:
+                yield entry[0], kv
+            else:
+                yield self._entry(history, successors, entry[0][1:])
         while deleted:
-            yield self._entry(history, deleted.pop())
+            yield self._entry(history, successors, deleted.pop())
 
-    def _entry(self, history: Rows, key: bytes) -> tuple[bytes, bytes] | None:
-        """The entry of `key` at this state's revision, looked up with the cursor `history`. None if the key did not
-        exist then."""
+    def _entry(self, history: Rows, successors: Successors, key: bytes) -> tuple[bytes, bytes] | None:
+        """The entry of `key` at this state's revision, looked up with the cursor `history` and reported to
+        `successors`. None if the key did not exist then."""
         wanted = row_keys.history_key(key, self._revision, self._sub)
         history.seek(wanted)
         for change, head in history:
             # The row must be of this key (its last 12 bytes are the revision and sub-revision). It must not be a
             # deletion, whose `head` is empty, nor be hidden by a range tombstone.
             if change[:-12] == wanted[:-12] and head and not (self._hides and self._ended(change, head)):
-                return change, row_keys.revision_key_of(change)
+                row = row_keys.revision_key_of(change)
+                successors.looked_up(row)
+                return change, row
             break
         return None
 

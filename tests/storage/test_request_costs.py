@@ -59,8 +59,11 @@ class Measured:
     def delete(self, keys):
         self.write(*[pb.DeleteRangeRequest(key=key) for key in keys])
 
+    def statistics(self):
+        return dict(re.findall(r"^rocksdb\.(\S+) COUNT : (\d+)", self._options.get_statistics(), re.MULTILINE))
+
     def _counters(self):
-        found = dict(re.findall(r"^rocksdb\.(\S+) COUNT : (\d+)", self._options.get_statistics(), re.MULTILINE))
+        found = self.statistics()
         return [sum(int(found[name]) for name in names) for names in (ROWS, BYTES)]
 
     def work(self, request):
@@ -202,3 +205,17 @@ def test_counts_and_the_first_and_last_keys_do_not_visit_the_range(tmp_path, mon
     for options in ({"count_only": True}, {"limit": 1}):
         asked += [pb.RangeRequest(**ALL, **options, revision=-1), txn(range_op(b"d/", b"d0", **options))]
     assert_little_growth(tmp_path, fill, asked)
+
+
+@pytest.mark.parametrize("is_ordered", [False, True])
+def test_a_past_list_steps_through_keys_that_were_written_in_order(tmp_path, is_ordered):
+    keys = [b"d/%03d" % number for number in range(100)]
+    if not is_ordered:  # ordered pairs, each of which suggests a run
+        keys = [key for at in range(98, -1, -2) for key in keys[at : at + 2]]
+    with closing(Measured(tmp_path)) as store:
+        for _ in range(3):
+            store.write(pb.TxnRequest(success=[put_op(key) for key in keys]))
+        before = int(store.statistics()["number.db.seek"])
+        store.work(pb.RangeRequest(**ALL, revision=-1))
+        seeks = int(store.statistics()["number.db.seek"]) - before
+        assert seeks <= (5 if is_ordered else len(keys) + 5)
