@@ -1,28 +1,35 @@
-"""The section `disk`: the disk space of one member, with values that compress and with values that do not."""
+"""The section `disk`: the disk space of one member, with values that compress and with values that do not.
+
+`python -m ops.bench.disk [CONTENT ...]` measures some contents, prints their rows, and records nothing.
+"""
 
 from __future__ import annotations
 
+import argparse
 import json
+import os
 import random
-from collections.abc import Callable, Iterator
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from ops.bench import keyspace, pods
+from ops.bench import keyspace, page, pods, runs, section
 from ops.bench.figures import Goal, Options, Row, Table
-from ops.bench.systems import BOTH, Cluster, allocated_bytes, running
+from ops.bench.systems import BOTH, ROOT, Cluster, allocated_bytes, running
 
 METHOD = (
     "One new member is filled in transactions of 100. The *Pods* are synthetic Kubernetes objects of 5.7 KB with "
     "`managedFields`; random values do not compress. Disk space is allocated bytes after a restart. The store is "
-    "etcd's file `db`, and the data directory also holds the log."
+    "etcd's file `db`, and the data directory also holds the log and kvorum's reserve file."
 )
 STORES = {"etcd": "member/snap/db", "kvorum": "store"}
 SMALL_BYTES = 192
 
 
 class Content(NamedTuple):
+    title: str
     keys: int
     put: Callable[[random.Random, int], pb.PutRequest]
     goal: float
@@ -61,15 +68,20 @@ def _document(rng: random.Random, number: int) -> pb.PutRequest:
 
 
 CONTENTS = {
-    "12,000 Pods": Content(12_000, _pod, goal=0.5),
-    "50,000 JSON values of 350 bytes": Content(50_000, _document, goal=0.6),
-    f"1,000,000 random values of {SMALL_BYTES} bytes": Content(1_000_000, _small, goal=1.0),
+    "pods": Content("12,000 Pods", 12_000, _pod, goal=0.5),
+    "json": Content("50,000 JSON values of 350 bytes", 50_000, _document, goal=0.45),
+    "random": Content(f"1,000,000 random values of {SMALL_BYTES} bytes", 1_000_000, _small, goal=1.0),
 }
 
 
 def run(options: Options) -> list[Table]:
+    return measure_all(list(CONTENTS.values()), options)
+
+
+def measure_all(contents: Sequence[Content], options: Options) -> list[Table]:
     rows = []
-    for name, full in CONTENTS.items():
+    for full in contents:
+        name = full.title
         content = full._replace(keys=full.keys // 50) if options.quick else full
         etcd, kvorum = (measure(system, content, options.directory) for system in BOTH)
         goal = Goal(content.goal)
@@ -102,3 +114,19 @@ def _puts(content: Content) -> Iterator[pb.PutRequest]:
 def _megabytes(cluster: Cluster, part: str) -> float:
     cluster.wait_quiet()
     return allocated_bytes(cluster.members[0].data / part) / 1e6
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m ops.bench.disk", description="Measure, and record nothing.")
+    parser.add_argument("contents", nargs="*", choices=list(CONTENTS), help="default: all")
+    contents = [CONTENTS[name] for name in parser.parse_args().contents or CONTENTS]
+    os.environ.update(section.environment())
+    section.interrupt_on_signals()
+    (ROOT / "build").mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="disk-", dir=ROOT / "build") as directory:
+        for table in measure_all(contents, Options(Path(directory), False)):
+            print(page.render(table.name, [runs.summarize(table)]))
+
+
+if __name__ == "__main__":
+    main()

@@ -148,6 +148,12 @@ class Compactions:
         self._measure_tables()
         return max(0, self._raw_bytes - self._measured_bytes)
 
+    def _saved_level_zero_bytes(self) -> int:
+        """The bytes that the compression of level 0 saves."""
+        properties = self._db.property_value("rocksdb.aggregated-table-properties-at-level0") or ""
+        raw_bytes = sum(map(int, _RAW_SIZE.findall(properties)))
+        return max(0, raw_bytes - _level_zero_bytes(self._db.live_files()))
+
     def mean_key_bytes(self) -> int:
         """The mean size of a row's key in the tables, before compression."""
         self._measure_tables()
@@ -197,9 +203,8 @@ class Compactions:
             spare = free_bytes + self.rewriting_bytes() - self._reserve_bytes
             needed = self.table_bytes()
             self._tables_fit = spare >= min(needed, COMPACTION_BYTES)
-            # Keep compactions small until the tables fit uncompressed, as normal ones write them.
-            if self._is_short is not False:
-                needed += self.saved_table_bytes()
+            # A normal compaction can write level 0 uncompressed, and after a shortage any level.
+            needed += self._saved_level_zero_bytes() if self._is_short is False else self.saved_table_bytes()
             is_short |= spare < min(needed, COMPACTION_BYTES)
             is_suspended = is_short and spare < largest_compaction(self._db.live_files(), self._disk.step_bytes)
         if is_suspended:  # first, or the new options would start compactions
@@ -236,7 +241,8 @@ class Compactions:
         # Make a running garbage collection end early, because it occupies the compaction thread.
         self._interrupted = True
         spare = filesystem.free_bytes(self._db.path()) - self._reserve_bytes
-        if not self._is_short and spare < min(self.table_bytes(), REWRITE_BYTES_MAX):
+        needed = self.table_bytes() + self._saved_level_zero_bytes()
+        if not self._is_short and spare < min(needed, REWRITE_BYTES_MAX):
             self._suspend(True)  # until fit() has found that the automatic compactions fit
             self._set_short(True)
         self._defragment = self._thread.submit(self._run_defragment, compresses)
@@ -429,7 +435,7 @@ def largest_compaction(tables: list[dict[str, Any]], step_bytes: int) -> int:
     level 0 or, if larger, of a table together with those that it overlaps in the next level. `step_bytes` is subtracted
     from the latter, because it may use that much of the disk's reserve."""
     levels = sorted({table["level"] for table in tables} - {0})
-    largest = sum(table["size"] for table in tables if table["level"] == 0)
+    largest = _level_zero_bytes(tables)
     for level, below in pairwise(levels):
         lower = [table for table in tables if table["level"] == below]
         for upper in (table for table in tables if table["level"] == level):
@@ -440,6 +446,10 @@ def largest_compaction(tables: list[dict[str, Any]], step_bytes: int) -> int:
             ]
             largest = max(largest, upper["size"] + sum(other["size"] for other in overlap) - step_bytes)
     return largest
+
+
+def _level_zero_bytes(tables: list[dict[str, Any]]) -> int:
+    return sum(table["size"] for table in tables if table["level"] == 0)
 
 
 def _to_last_level() -> CompactOptions:

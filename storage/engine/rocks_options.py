@@ -60,10 +60,10 @@ def store_options(disk: DiskSizes | None = None) -> Options:
     options.set_level_zero_file_num_compaction_trigger(LEVEL_ZERO_FILES)
     options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES)
     options.set_target_file_size_base(_table_bytes(disk))
-    # No compression in the first two levels: recent data is soon rewritten, and compressing it would take 40 % of the
-    # time of flushes and compactions. The last level has most of the data, and is always compressed, also while it is
-    # the second. Otherwise a store that shrinks would be rewritten without compression, and grow.
-    options.set_compression_per_level([DBCompressionType.none(), DBCompressionType.none(), DBCompressionType.lz4()])
+    # Level 0 is compressed, because it can be all of a small store. The next level is not: every compaction of level 0
+    # rewrites it. The last level has most of the data, and is always compressed, also while it is the second. Otherwise
+    # a store that shrinks would be rewritten without compression, and grow.
+    options.set_compression_per_level([DBCompressionType.lz4(), DBCompressionType.none(), DBCompressionType.lz4()])
     options.set_bottommost_compression_type(DBCompressionType.lz4())
     # Sync large files incrementally. Otherwise the kernel writes a whole table at once, and WAL syncs, which puts wait
     # for, queue behind it.
@@ -99,8 +99,8 @@ def compaction_options(disk: DiskSizes, *, is_short: bool) -> dict[str, str]:
     they equal those of store_options().
 
     While space is short, every table is compressed: the space that a member keeps free is a share of its compressed
-    files, which the uncompressed rows of a large deletion could exceed. And each compaction is small, because it frees
-    its input only at its end: level 0 is merged with a small level, and the other levels in steps.
+    files, which an uncompressed level could exceed. And each compaction is small, because it frees its input only at
+    its end: level 0 is merged with a small level, and the other levels in steps.
     """
     if is_short:
         return {
@@ -111,7 +111,7 @@ def compaction_options(disk: DiskSizes, *, is_short: bool) -> dict[str, str]:
             "max_compaction_bytes": str(2 * disk.step_bytes),
         }
     return {
-        "compression_per_level": "kNoCompression:kNoCompression:kLZ4Compression",
+        "compression_per_level": "kLZ4Compression:kNoCompression:kLZ4Compression",
         "level0_file_num_compaction_trigger": str(LEVEL_ZERO_FILES),
         "max_bytes_for_level_base": str(BASE_LEVEL_BYTES),
         "target_file_size_base": str(_table_bytes(disk)),

@@ -6,7 +6,7 @@ segments only after one, and deleted data is freed only after one.
     free on the disk                      below it
     ------------------------------------  -----------------------------------------------------------
     four times the blob garbage           the garbage is collected early
-    the tables + reserve_bytes            compactions become small and flushes are compressed;
+    the tables + reserve_bytes            compactions become small, and all levels are compressed;
                                           a defragmentation gets the reserve file
     level 0 + reserve_bytes               automatic compactions pause
     the snapshot + transfer_free_bytes    a snapshot is refused

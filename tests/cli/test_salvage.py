@@ -257,11 +257,16 @@ def test_every_key_is_exported_correctly_or_listed(tmp_path: Path, capsys, first
 VICTIM = b"V" * 2000
 
 
+def small_value(number: int) -> bytes:
+    """A value that does not compress, so that a test can find it in a table."""
+    return random.Random(number).randbytes(8)
+
+
 @pytest.fixture
 def member(tmp_path: Path) -> Member:
     """The store has 50 small keys and the large key "victim"."""
     member = Member(tmp_path / "data")
-    member.write(*(pb.PutRequest(key=b"key%02d" % number, value=b"value%02d." % number) for number in range(50)))
+    member.write(*(pb.PutRequest(key=b"key%02d" % number, value=small_value(number)) for number in range(50)))
     member.write(pb.PutRequest(key=b"victim", value=b"old"), pb.PutRequest(key=b"victim", value=VICTIM))
     member.flush()
     return member
@@ -298,7 +303,7 @@ def test_later_entries_on_a_lost_value(member: Member, capsys) -> None:
 def test_the_history_replaces_a_damaged_block_of_latest_values(member: Member, capsys) -> None:
     member.stop()
     (table,) = member.path.glob("store/*.sst")
-    table.write_bytes(table.read_bytes().replace(b"value25.", b"value25?", 1))  # `k` rows precede `r` rows
+    table.write_bytes(table.read_bytes().replace(small_value(25), bytes(8), 1))  # `k` rows precede `r` rows
     result = Salvaged(member.path, capsys)
     assert (result.lines, len(result.kvs), "checksum mismatch" in result.errors) == ([], 51, True)
 

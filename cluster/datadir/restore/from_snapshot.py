@@ -229,7 +229,7 @@ def fill(
     Without `with_alarms`, the snapshot's alarms are left out.
 
     With `saves_space`, RocksDB gets the options that a member uses on a nearly full disk. The default options for a
-    bulk import are faster, but keep more small values in uncompressed tables.
+    bulk import are faster, but leave a level of a large store uncompressed.
     """
     engine = RocksEngine.for_small_disk(store) if saves_space else RocksEngine.for_import(store)
     try:

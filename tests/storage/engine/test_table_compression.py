@@ -34,11 +34,23 @@ def test_deleting_half_of_the_small_values_halves_the_files(store):
 
 
 @pytest.mark.parametrize("is_short", [False, True])
-def test_a_flush_is_compressed_only_while_space_is_short(store, is_short):
+def test_a_flush_is_compressed(store, is_short):
     store.engine.fit_compactions(0)
     store.engine.fit_compactions(0 if is_short else 1 << 40)
     store.put(range(500), 800, ratio=4)
-    assert (store.engine.size_bytes() < store.keyspace.size_bytes) == is_short
+    assert store.engine.size_bytes() < store.keyspace.size_bytes
+
+
+@pytest.mark.parametrize("is_defragmented", [False, True])
+def test_space_is_short_once_level_zero_does_not_fit_uncompressed(store, is_defragmented):
+    reserve = store.engine.disk.reserve_bytes
+    store.put(range(2000), 800, ratio=20)
+    if is_defragmented:
+        store.defragment()
+    compressed, saved = store.engine.size_bytes(), store.engine.saved_table_bytes()
+    for spare, is_short in (compressed + 2 * saved, False), (compressed + saved // 2, not is_defragmented):
+        store.engine.fit_compactions(reserve + spare)
+        assert store.engine._compactions._is_short == is_short
 
 
 def test_a_large_table_counts_with_all_that_it_overlaps():
@@ -52,8 +64,9 @@ def test_a_large_table_counts_with_all_that_it_overlaps():
 
 def test_compression_ends_only_when_the_uncompressed_tables_fit(store):
     reserve = store.engine.disk.reserve_bytes
-    store.engine.fit_compactions(0)
     store.put(range(2000), 800, ratio=20)
+    store.defragment()
+    store.engine.fit_compactions(0)
     compressed, saved = store.engine.size_bytes(), store.engine.saved_table_bytes()
     for spare, is_short in (compressed + saved // 2, True), (compressed + 2 * saved, False), (2 * compressed, False):
         store.engine.fit_compactions(reserve + spare)
@@ -75,7 +88,7 @@ def test_garbage_is_collected_as_soon_as_the_compressed_tables_fit(store):
 
 @pytest.mark.parametrize("fits", [False, True])
 def test_an_opening_on_a_small_disk_decompresses_nothing_unless_it_fits(tmp_path, monkeypatch, fits):
-    """A restore, or a member that was short of space, leaves compressed tables in level 0."""
+    """The compaction that an opening starts could write level 0 without compression."""
     with closing(BlobStore(tmp_path / "store", formats.STORE_COMPRESSED)) as store:
         store.engine.fit_compactions(0)
         store.put(range(2000), 800, ratio=20)
