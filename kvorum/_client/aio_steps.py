@@ -17,14 +17,26 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from kvorum._client.cancellation import Cancellation
 from kvorum._client.interfaces import AsyncClient
-from kvorum._client.steps import Blocking, CallDeadline, Deadline, Grant, NextPart, Pause, Step, Steps, WatchOnce
+from kvorum._client.steps import (
+    WAKE_SECONDS,
+    Blocking,
+    CallDeadline,
+    Deadline,
+    Grant,
+    NextPart,
+    Pause,
+    Step,
+    Steps,
+    WatchOnce,
+)
 from kvorum.core.api import Request
-from kvorum.core.ending import ClientClosed
+from kvorum.core.ending import ClientClosed, Ending
 from kvorum.errors import Unreachable
 
 
@@ -133,9 +145,10 @@ async def _watch_once(client: AsyncClient, step: WatchOnce, deadline: Deadline) 
     except TimeoutError:
         raise Unreachable("the watch was not created in time") from None
     async with responses:
-        for seconds in step.slices():
+        # Waiters do not poll, or the time of a queue's tasks would grow with the square of their number.
+        for seconds in step.slices(WAKE_SECONDS if step.requests_progress else math.inf):
             try:
-                async with asyncio.timeout(seconds):
+                async with _timeout(seconds, step.ending):
                     return await anext(responses)
             except TimeoutError:
                 if step.requests_progress:
@@ -143,3 +156,27 @@ async def _watch_once(client: AsyncClient, step: WatchOnce, deadline: Deadline) 
             except StopAsyncIteration:
                 raise ClientClosed() from None
     return None
+
+
+@asynccontextmanager
+async def _timeout(seconds: float, ending: Ending | None) -> AsyncIterator[None]:
+    """Raise TimeoutError in the block after `seconds`, which may be infinite, or when `ending` happens."""
+    loop = asyncio.get_running_loop()
+    ending = ending or Ending()
+    is_waiting = True
+
+    def expire() -> None:
+        if is_waiting and not timeout.expired():
+            timeout.reschedule(loop.time())
+
+    def notify() -> None:  # in any thread
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(expire)
+
+    async with asyncio.timeout(None if seconds == math.inf else seconds) as timeout:
+        try:
+            ending.listen(notify)
+            yield
+        finally:
+            is_waiting = False
+            ending.forget(notify)

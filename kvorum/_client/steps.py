@@ -42,7 +42,7 @@ logger = logging.getLogger("kvorum.recipes")
 PAUSE_SECONDS = 0.1
 """The delay before a recipe repeats a request in an outage."""
 WAKE_SECONDS = 0.2
-"""How often a WatchOnce step wakes up to check whether its lock or lease has ended.
+"""How often a thread in a WatchOnce step wakes up to check whether its lock or lease has ended.
 
 An exception that another thread injects into the waiting thread is also delivered only then.
 """
@@ -68,15 +68,15 @@ class WatchOnce(NamedTuple):
     requests_progress: bool = False
     """Whether to request a progress notification while no event comes. The step then returns that notification."""
 
-    def slices(self) -> Iterator[float]:
-        """Divide the wait into short ones, and yield the timeout of each, which is at most WAKE_SECONDS.
+    def slices(self, seconds_max: float = WAKE_SECONDS) -> Iterator[float]:
+        """Divide the wait into short ones, and yield the timeout of each, which is at most `seconds_max`.
 
         Stops at the time `until`, or when `ending` has happened.
         """
         while self.ending is None or not self.ending.happened:
             left = max(0.0, self.until - monotonic())
-            yield min(left, WAKE_SECONDS)
-            if left <= WAKE_SECONDS:
+            yield min(left, seconds_max)
+            if left <= seconds_max:
                 return
 
 
