@@ -2,7 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 _SHORT = {"\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
+_REMEMBERED_MAX = 8192
+
+
+class Spelling(dict[int, str]):
+    """A table for str.translate, which asks `spell` for a character and remembers the first _REMEMBERED_MAX results."""
+
+    def __init__(self, spell: Callable[[str], str]) -> None:
+        self._spell = spell
+
+    def __missing__(self, code: int) -> str:
+        spelled = self._spell(chr(code))
+        if len(self) < _REMEMBERED_MAX:
+            self[code] = spelled
+        return spelled
 
 
 def printable(raw: bytes, limit: int | None = None) -> str:
@@ -20,7 +36,7 @@ def printable(raw: bytes, limit: int | None = None) -> str:
     text = raw.decode("utf-8", "surrogateescape")
     if text.isprintable() and "\\" not in text:
         return text
-    return "".join(map(_escaped, text))
+    return text.translate(_ESCAPED)
 
 
 def _escaped(char: str) -> str:
@@ -32,3 +48,6 @@ def _escaped(char: str) -> str:
     if code < 0x80 or 0xDC80 <= code <= 0xDCFF:  # the second range holds the bytes that are not UTF-8
         return f"\\x{code & 0xFF:02x}"
     return f"\\u{code:04x}" if code <= 0xFFFF else f"\\U{code:08x}"
+
+
+_ESCAPED = Spelling(_escaped)

@@ -6,16 +6,19 @@ Pure: text in, text out.
 
 from __future__ import annotations
 
-import base64
+import binascii
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import cache
+from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared import go_syntax
+from kvorum._shared.printable import Spelling
 
 SPACE = "\t\n\v\f\r \x85\xa0\u1680\u2028\u2029\u202f\u205f\u3000" + "".join(map(chr, range(0x2000, 0x200B)))
 """White space as Go defines it. Python's also includes the separators \\x1c to \\x1f."""
@@ -27,7 +30,7 @@ _ESCAPE = re.compile(r"\\(?:x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7
 
 def quote(raw: bytes) -> str:
     """Quote bytes as Go's %q does: in double quotes, with escapes for non-printable characters and invalid UTF-8."""
-    return '"' + "".join(_quoted(char) for char in raw.decode("utf-8", "surrogateescape")) + '"'
+    return '"' + raw.decode("utf-8", "surrogateescape").translate(_QUOTED) + '"'
 
 
 def _quoted(char: str) -> str:
@@ -41,6 +44,9 @@ def _quoted(char: str) -> str:
     if code < 0x80:
         return f"\\x{code:02x}"
     return f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
+
+
+_QUOTED = Spelling(_quoted)
 
 
 def unquote(text: str) -> bytes:
@@ -93,7 +99,7 @@ def integer(word: str, base: int) -> int:
 
 def hexed(raw: bytes) -> str:
     """Format bytes for --hex, each as \\xNN."""
-    return "".join(f"\\x{byte:02x}" for byte in raw)
+    return "\\x" + raw.hex(" ").replace(" ", "\\x") if raw else ""
 
 
 def duration(nanoseconds: int) -> str:
@@ -135,22 +141,27 @@ def as_json(message: Message) -> dict[str, object]:
     numbers; bytes in base64; a oneof under the name of its Go field."""
     found: dict[str, object] = {}
     for field, content in message.ListFields():
-        repeated = not isinstance(content, bytes | str | Message) and hasattr(content, "__len__")
-        shown = [_json_value(field, item) for item in content] if repeated else _json_value(field, content)
-        oneof = field.containing_oneof
-        if oneof is not None:
-            found[oneof.name.title().replace("_", "")] = {field.name: shown}
-        else:
-            found[field.name] = shown
+        name, convert = _json_field(field)
+        found[name] = content if convert is None else convert(content)
     return found
 
 
-def _json_value(field: FieldDescriptor, content: object) -> object:
-    if isinstance(content, Message):
-        return as_json(content)
-    if isinstance(content, bytes):
-        return base64.b64encode(content).decode()
-    return content
+@cache
+def _json_field(field: FieldDescriptor) -> tuple[str, Callable[[Any], object] | None]:
+    """The name of a field in JSON, and the function that converts its content, if that needs one."""
+    convert = _JSON_CONVERSIONS.get(field.type)
+    if isinstance(field.default_value, list):  # it is repeated; only newer releases of protobuf have `is_repeated`
+        return field.name, list if convert is None else lambda items: list(map(convert, items))
+    if (oneof := field.containing_oneof) is not None:
+        name = oneof.name.title().replace("_", "")
+        return name, lambda content: {field.name: content if convert is None else convert(content)}
+    return field.name, convert
+
+
+_JSON_CONVERSIONS: dict[int, Callable[[Any], object]] = {
+    FieldDescriptor.TYPE_MESSAGE: as_json,
+    FieldDescriptor.TYPE_BYTES: lambda raw: binascii.b2a_base64(raw, newline=False).decode(),
+}
 
 
 def dumps(value: object) -> str:

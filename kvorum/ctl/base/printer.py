@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from kvorum import etcd_pb2 as pb
 from kvorum.ctl.base import go_format
 from kvorum.ctl.base.errors import Exit, Failure, warn
-from kvorum.results import Event, PutEvent, WatchResponse
+from kvorum.results import WatchResponse
 
 FORMATS = ("fields", "json", "protobuf", "simple", "table")
 
@@ -152,22 +152,23 @@ class Printer:
                 self._raw(kv.key)
             self._raw(kv.value)
             return
-        self._field(prefix + "Key", go_format.quote(kv.key))
-        self._field(prefix + "CreateRevision", kv.create_revision)
-        self._field(prefix + "ModRevision", kv.mod_revision)
-        self._field(prefix + "Version", kv.version)
-        self._field(prefix + "Value", go_format.quote(kv.value))
-        self._field(prefix + "Lease", self._lease_id(kv.lease))
+        self._line(
+            f'"{prefix}Key" : {go_format.quote(kv.key)}\n'
+            f'"{prefix}CreateRevision" : {kv.create_revision}\n'
+            f'"{prefix}ModRevision" : {kv.mod_revision}\n'
+            f'"{prefix}Version" : {kv.version}\n'
+            f'"{prefix}Value" : {go_format.quote(kv.value)}\n'
+            f'"{prefix}Lease" : {self._lease_id(kv.lease)}'
+        )
 
     # ---- watch
 
     def watch(self, response: WatchResponse) -> None:
         """Print the events. A response without events is a progress notification, which etcdctl prints in every
         format."""
-        if not response.events:
+        if not response._wire:
             self._line(f"progress notify: {response.header.revision}")
-        events = [_event(event) for event in response.events]
-        self._watch(pb.WatchResponse(header=response.header, events=events))
+        self._watch(pb.WatchResponse(header=response.header, events=response._wire))
 
     def watch_canceled(self, response: pb.WatchResponse | None) -> None:
         """Print the last response of a watch.
@@ -481,12 +482,6 @@ def _lease(id: int) -> str:
 
 def _bool(value: bool) -> str:
     return "true" if value else "false"
-
-
-def _event(event: Event) -> pb.Event:
-    return pb.Event(
-        type=pb.Event.PUT if isinstance(event, PutEvent) else pb.Event.DELETE, kv=event.kv, prev_kv=event.prev_kv
-    )
 
 
 def _members_json(answer: Any, hex: bool) -> object:

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from kvorum._shared.printable import printable
+from kvorum._shared.printable import Spelling, printable
 
 
 @pytest.mark.parametrize(
@@ -32,3 +32,10 @@ def test_different_inputs_look_different() -> None:
 
 def test_limit_cuts_between_characters() -> None:
     assert [printable("a東".encode(), limit) for limit in (0, 3, 4)] == [r"\...", r"a\...", "a東"]
+
+
+def test_a_spelling_remembers_only_some_characters_and_spells_all() -> None:
+    text = "".join(map(chr, range(20_000)))
+    spelling = Spelling(ascii)
+    assert text.translate(spelling) == text.translate(spelling) == "".join(map(ascii, text))
+    assert 0 < len(spelling) < len(text)

@@ -36,6 +36,20 @@ def test_bytes_are_quoted_as_go_quotes_them(raw: bytes, quoted: str) -> None:
 
 
 @given(st.binary())
+def test_each_byte_is_hexed(raw: bytes) -> None:
+    assert go_format.hexed(raw) == "".join(f"\\x{byte:02x}" for byte in raw)
+
+
+def test_json_has_lists_bytes_and_oneofs_as_go_writes_them() -> None:
+    found = pb.RangeResponse(kvs=[pb.KeyValue(key=b"\xff", version=2)], more=True)
+    assert go_format.as_json(pb.TxnResponse(responses=[pb.ResponseOp(response_range=found)])) == {
+        "responses": [{"Response": {"response_range": {"kvs": [{"key": "/w==", "version": 2}], "more": True}}}]
+    }
+    assert go_format.as_json(pb.LeaseTimeToLiveResponse(keys=[b"a"])) == {"keys": ["YQ=="]}
+    assert go_format.dumps(go_format.as_json(pb.Member(name="n", peerURLs=["u"]))) == '{"name":"n","peerURLs":["u"]}'
+
+
+@given(st.binary())
 def test_quoting_can_be_undone(raw: bytes) -> None:
     assert go_format.unquote(go_format.quote(raw)[1:-1]) == raw
 
