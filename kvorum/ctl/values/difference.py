@@ -179,7 +179,9 @@ def _code_points(rows: list[Row]) -> list[Row]:
 
 def _visible(raw: bytes) -> str:
     """The bytes as printable text, in which characters without a glyph and a trailing space are escaped too."""
-    text = _BLANK.sub(lambda found: found[0].encode("unicode_escape").decode(), printable(raw))
+    text = printable(raw)
+    if not text.isascii():
+        text = _BLANK.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
     return text[:-1] + "\\x20" if text.endswith(" ") else text
 
 

@@ -35,6 +35,8 @@ def changed_bytes(old: bytes, new: bytes) -> Iterator[Change]:
 
 def common_length(old: Sequence[object], new: Sequence[object]) -> int:
     """The length of the common beginning. Comparing slices is much faster than a loop over the items."""
+    if old[:1] != new[:1]:
+        return 0
     low = 0
     high = min(len(old), len(new))
     while low < high:
@@ -75,6 +77,8 @@ def _changes[Side: (bytes, list[bytes])](
 
 def _line_anchor(old: list[bytes], new: list[bytes]) -> tuple[int, int] | None:
     """The indexes in `old` and `new` of a line that both have, at which to split them. None if none is found."""
+    if set(old).isdisjoint(new):
+        return None
     if max(len(old), len(new)) <= DIFFLIB_LINES_MAX:
         match = SequenceMatcher(None, old, new).find_longest_match()
         return (match.a, match.b) if match.size else None

@@ -6,7 +6,7 @@ import json
 import re
 from typing import NamedTuple
 
-from kvorum._shared.printable import printable
+from kvorum._shared.printable import Spelling, printable
 from kvorum.ctl.values import kubernetes
 
 SHOWN_BYTES = 64 << 10
@@ -15,6 +15,7 @@ JSON_DEPTH_MAX = 40
 
 _JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*+"|\{\s*\}|\[\s*\]|[{}\[\],:]|[^\s{}\[\],:"]+')
 _CONTROL = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]")
+_VISIBLE = Spelling(lambda char: char if char.isprintable() or char == "\t" else printable(char.encode()))
 
 
 class Shown(NamedTuple):
@@ -47,7 +48,7 @@ def structure(value: bytes) -> Structure | None:
     """The value formatted as Kubernetes protobuf or JSON. None if it is large, or in neither format."""
     if tree := kubernetes.tree(value):
         return Structure("Kubernetes protobuf", tree)
-    text = as_text(value)
+    text = as_text(value) if value.lstrip().startswith((b"{", b"[")) else None
     formatted = _formatted_json(text) if text and len(text) <= SHOWN_BYTES else None
     return Structure("JSON", formatted) if formatted else None
 
@@ -83,7 +84,7 @@ def character_start(value: bytes, index: int) -> int:
 
 def _visible(line: str) -> str:
     """The line with escapes in place of invisible characters, such as those that reverse the text."""
-    return "".join(char if char.isprintable() or char == "\t" else printable(char.encode()) for char in line)
+    return line.translate(_VISIBLE)
 
 
 def _hex_dump(value: bytes) -> list[str]:
