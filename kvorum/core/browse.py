@@ -112,9 +112,10 @@ def history_pages(key: Key, revision: int, limit: int, timeout: float | None) ->
             request.limit -= len(events)
 
 
-def version_of(event: pb.Event, time: float | None) -> Version:
+def version_of(event: pb.Event, time: float | None, value_bytes: int | None = None) -> Version:
+    """The version that an event has written, with its value cut to `value_bytes`."""
     kv = event.kv
-    value = None if event.type == pb.Event.DELETE else kv.value
+    value = None if event.type == pb.Event.DELETE else kv.value[:value_bytes]
     return Version(kv.mod_revision, time, value, kv.version, kv.create_revision, kv.lease)
 
 

@@ -6,6 +6,7 @@ import math
 import sys
 import time
 from collections.abc import Sequence
+from functools import lru_cache
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
@@ -77,6 +78,7 @@ def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int
     out = PagedOutput(settings, "changes")
     header = _history_line("REVISION", "TIME", "CHANGE", "VERSION", "KEY = VALUE")
     more = False
+    when = lru_cache(1)(_when)  # the changes of a revision have the same time
     with settings.connected() as client, progress.task("Reading the history"):
         # One byte more than is printed shows whether a value is cut.
         timeline = Timeline(client, prefix, revision, None if full or out.json else VALUE_BYTES + 1)
@@ -88,10 +90,10 @@ def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int
             if out.json:
                 out.item({"key": to_base64(key), **_version_json(one)})
             elif one.value is None:
-                out.row(header, _history_line(one.revision, _when(one), "DELETE", "-", out.text(key)))
+                out.row(header, _history_line(one.revision, when(one.time), "DELETE", "-", out.text(key)))
             else:
                 text = f"{out.text(key)} = {out.text(one.value, None if full else VALUE_BYTES)}"
-                out.row(header, _history_line(one.revision, _when(one), "PUT", one.version, text))
+                out.row(header, _history_line(one.revision, when(one.time), "PUT", one.version, text))
     if out.json:
         out.end(prefix=to_base64(prefix), more=more, compact_revision=timeline.compact_revision)
     elif more:
@@ -115,8 +117,8 @@ def _mention_undo(
     out.note(f"to take back all that one revision changed, after seeing the plan: {command}")
 
 
-def _when(one: Version) -> str:
-    return "-" if one.time is None else times.show(one.time)
+def _when(seconds: float | None) -> str:
+    return "-" if seconds is None else times.show(seconds)
 
 
 class _Versions:
@@ -185,7 +187,7 @@ class _Versions:
             out.item(_version_json(one))
             return
         header = _history_line("REVISION", "TIME", "CHANGE", "VERSION", "VALUE")
-        when = _when(one)
+        when = _when(one.time)
         if one.value is None:
             out.row(header, _history_line(one.revision, when, "DELETE", "-", ""))
         else:

@@ -92,7 +92,7 @@ class Timeline:
     def __iter__(self) -> Iterator[KeyChange]:
         for revision in self.revisions():
             for key, version in revision.changes:
-                yield KeyChange(key, version._replace(time=revision.time))
+                yield KeyChange(key, Version(revision.number, revision.time, *version[2:]))
 
     def revisions(self, check: Callable[[], None] = lambda: None) -> Iterator[Revision]:
         """Yield the revisions that have changes, newest first. `check` is called before each window, and may raise."""
@@ -198,12 +198,10 @@ class Timeline:
         listed = []
         size = 0
         for event in islice(events, self._changes_max):
-            kv = event.kv
-            version = version_of(event, None)
-            if version.value is not None:
-                version = version._replace(value=version.value[: self._value_bytes])
-            listed.append(KeyChange(kv.key, version))
-            size += CHANGE_BYTES + len(kv.key) + len(version.value or b"")
+            key = event.kv.key
+            version = version_of(event, None, self._value_bytes)
+            listed.append(KeyChange(key, version))
+            size += CHANGE_BYTES + len(key) + len(version.value or b"")
         return Revision(number, listed, len(listed) + sum(1 for _ in events), size)
 
     def _with_times(self, revisions: list[Revision]) -> Iterator[Revision]:
