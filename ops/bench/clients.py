@@ -1,4 +1,4 @@
-"""The section `clients`: the Node and Java clients beside etcd's, and the cost of exactly-once writes."""
+"""The section `clients`: the native clients with and without encryption, and the cost of exactly-once writes."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ def run(options: Options) -> list[Table]:
     bindings.check_built()
     with running("kvorum", 3, options.directory) as cluster:
         sessions = exactly_once(cluster.native, 1 if options.quick else PAIRS_PER_MEMBER)
-        method = "The cost of exactly-once writes is per batch, so it is higher for a client with one write in flight."
-        return [bindings.table(cluster, options.quick), Table("Python client", method, [sessions], bursts.COLUMNS)]
+        with bindings.running_encrypted(options.directory) as encrypted:
+            tables = bindings.tables(cluster, encrypted, options.quick)
+    method = "The cost of exactly-once writes is per batch, so it is higher for a client with one write in flight."
+    return [*tables, Table("Python client", method, [sessions], bursts.COLUMNS)]
 
 
 def exactly_once(endpoints: list[str], pairs: int) -> Row:

@@ -1,74 +1,120 @@
-// Measures the calls a second of the Node client or of npm etcd3. ops/bench/bindings.py runs it.
+// The load program for the Node client and npm etcd3. ops/bench/bindings.py runs it, and describes its options and output.
 import { randomBytes } from "node:crypto";
+import { on } from "node:events";
+import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
 
-const KEYS = Array.from({ length: 10_000 }, (_, index) => `bench/${String(index).padStart(8, "0")}`);
-
-/** Each has put(), which resolves with the revision, get(), which resolves with the value, and close(). */
+/**
+ * Each has put(), which resolves with the revision, get() with the value, range() with the pairs, and close().
+ * watch() yields arrays of events.
+ */
 const CLIENTS = {
-  async kvorum(endpoints) {
-    const { Client } = await import("../../../bindings/node/build/src/index.js");
-    const client = new Client({ endpoints });
+  async kvorum(endpoints, secrets) {
+    const { Client, prefix } = await import("../../../bindings/node/build/src/index.js");
+    const curve = secrets ? { serverKey: `${secrets}/server.key`, clientKey: `${secrets}/client.key_secret` } : undefined;
+    const client = new Client({ endpoints, curve });
     return {
       put: async (key, value) => (await client.put(key, value)).revision,
       get: async (key) => (await client.get(key))?.value,
+      range: async (start) => (await client.range(prefix(start))).kvs,
+      async *watch(start, startRevision) {
+        await using watch = await client.watch(prefix(start), { startRevision });
+        yield* watch.batches();
+      },
       close: () => client.close(),
     };
   },
-  async etcd(endpoints) {
+  async etcd(hosts, secrets) {
     const { Etcd3 } = await import("etcd3");
-    const client = new Etcd3({ hosts: endpoints.map((endpoint) => `http://${endpoint}`) });
+    const credentials = secrets ? { rootCertificate: readFileSync(`${secrets}/ca.pem`) } : undefined;
+    const client = new Etcd3({ hosts, credentials });
     return {
       put: async (key, value) => Number((await client.put(key).value(value).exec()).header.revision),
       get: (key) => client.get(key).buffer(),
+      range: async (start) => (await client.getAll().prefix(start).exec()).kvs,
+      async *watch(start, startRevision) {
+        const watcher = client.watch().prefix(start).startRevision(String(startRevision)).watcher();
+        try {
+          for await (const [response] of on(watcher, "data")) yield response.events;
+        } finally {
+          await watcher.cancel();
+        }
+      },
       close: () => client.close(),
     };
   },
 };
 
-const NAMES = ["client", "operation", "endpoints", "in-flight", "warmup", "seconds", "value-bytes"];
-const { values } = parseArgs({ options: Object.fromEntries(NAMES.map((name) => [name, { type: "string" }])) });
-const missing = NAMES.find((name) => values[name] === undefined);
+const TEXTS = ["client", "endpoints", "secrets", "prefix"];
+const NUMBERS = ["prefix_keys", "revision", "value_bytes", "in_flight", "bulk_in_flight", "first_warmup", "warmup", "seconds"];
+const NAMES = [...TEXTS, ...NUMBERS];
+const { values: spec } = parseArgs({ options: Object.fromEntries(NAMES.map((name) => [name, { type: "string" }])) });
+const missing = NAMES.find((name) => spec[name] === undefined);
 if (missing) throw new Error(`--${missing} is required`);
-if (!Object.hasOwn(CLIENTS, values.client)) throw new Error("--client must be kvorum or etcd");
-if (!["put", "get"].includes(values.operation)) throw new Error("--operation must be put or get");
+if (!Object.hasOwn(CLIENTS, spec.client)) throw new Error("--client must be kvorum or etcd");
+for (const name of NUMBERS) spec[name] = Number(spec[name]);
 
-const client = await CLIENTS[values.client](values.endpoints.split(","));
-const valueOf = new Map(KEYS.map((key) => [key, randomBytes(Number(values["value-bytes"]))]));
+const client = await CLIENTS[spec.client](spec.endpoints.split(","), spec.secrets);
+const KEYS = Array.from({ length: 10_000 }, (_, index) => Buffer.from(`bench/${String(index).padStart(8, "0")}`));
+const VALUES = KEYS.map((key) => Buffer.concat([key, randomBytes(spec.value_bytes - key.length)]));
 
-async function put(key) {
-  if (!((await client.put(key, valueOf.get(key))) > 0)) throw new Error(`the put of ${key} has no revision`);
+function check(key, value) {
+  const isRight = value?.length === spec.value_bytes && key.every((byte, index) => value[index] === byte);
+  if (!isRight) throw new Error(`${key} has a wrong value`);
 }
 
-async function get(key) {
-  if (!(await client.get(key))?.equals(valueOf.get(key))) throw new Error(`${key} has a wrong value`);
-}
+/** Each checks its result, and resolves with the number of its keys or events. */
+const OPERATIONS = {
+  async get(index) {
+    check(KEYS[index], await client.get(KEYS[index]));
+    return 1;
+  },
+  async range() {
+    const pairs = await client.range(spec.prefix);
+    if (pairs.length !== spec.prefix_keys) throw new Error(`a range has ${pairs.length} keys`);
+    for (const { key, value } of pairs) check(key, value);
+    return pairs.length;
+  },
+  async watch() {
+    let count = 0;
+    for await (const events of client.watch(spec.prefix, spec.revision)) {
+      for (const { kv } of events) check(kv.key, kv.value);
+      count += events.length;
+      if (count >= spec.prefix_keys) break;
+    }
+    if (count !== spec.prefix_keys) throw new Error(`a watch has ${count} events`);
+    return count;
+  },
+  async put(index) {
+    if (!((await client.put(KEYS[index], VALUES[index])) > 0)) throw new Error(`the put of ${KEYS[index]} has no revision`);
+    return 1;
+  },
+};
 
-let completed = 0;
-
-/** Keeps the calls in flight while `more` accepts the number of those started. */
-async function load(call, more) {
-  let started = 0;
-  const loop = async () => {
-    while (more(started)) {
-      await call(KEYS[started++ % KEYS.length]);
-      completed++;
+async function measure(operation, inFlight, warmup) {
+  let [started, keys, result] = [0, 0, undefined];
+  const repeat = async () => {
+    while (!result) {
+      const count = await OPERATIONS[operation](started++ % KEYS.length);
+      keys += count;
     }
   };
-  await Promise.all(Array.from({ length: Number(values["in-flight"]) }, loop));
+  const time = async () => {
+    await sleep(warmup * 1000);
+    const [before, start, cpuBefore] = [keys, performance.now(), process.cpuUsage()];
+    await sleep(spec.seconds * 1000);
+    const { user, system } = process.cpuUsage(cpuBefore);
+    const seconds = (performance.now() - start) / 1000;
+    result = { operation, keys: keys - before, seconds, cpu_seconds: (user + system) / 1e6 };
+  };
+  await Promise.all([...Array.from({ length: inFlight }, repeat), time()]);
+  console.log(JSON.stringify(result));
 }
 
-let result;
-
-async function measure() {
-  await sleep(values.warmup * 1000);
-  const [before, start] = [completed, performance.now()];
-  await sleep(values.seconds * 1000);
-  result = { calls: completed - before, seconds: (performance.now() - start) / 1000 };
-}
-
-if (values.operation === "get") await load(put, (started) => started < KEYS.length);
-await Promise.all([load({ put, get }[values.operation], () => !result), measure()]);
+await OPERATIONS.get(0); // connects
+await measure("get", spec.in_flight, spec.first_warmup);
+await measure("range", spec.bulk_in_flight, spec.warmup);
+await measure("watch", spec.bulk_in_flight, spec.warmup);
+await measure("put", spec.in_flight, spec.warmup);
 await client.close();
-console.log(JSON.stringify({ client: values.client, operation: values.operation, ...result }));

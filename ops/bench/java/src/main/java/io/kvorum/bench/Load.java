@@ -1,105 +1,113 @@
 package io.kvorum.bench;
 
-import java.util.HashMap;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
-import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.IntFunction;
-import java.util.stream.Stream;
+import java.util.stream.IntStream;
+import javax.net.ssl.SSLException;
 
-/** Keeps a number of puts or gets in flight, and prints how many completed. ops/bench/bindings.py runs it. */
+/** The load program for the Java client and jetcd. ops/bench/bindings.py runs it, and describes its options and output. */
 public final class Load {
     private static final int KEYS = 10_000;
 
-    private final IntFunction<CompletableFuture<Boolean>> call;
+    private final String operation;
+    private final IntFunction<CompletableFuture<Long>> call;
+    private final int keysPerCall;
     private final AtomicLong started = new AtomicLong();
     private final LongAdder completed = new LongAdder();
     private final CountDownLatch lanes;
-    private volatile long limit;
+    private volatile boolean isDone;
 
-    private Load(IntFunction<CompletableFuture<Boolean>> call, int inFlight, long limit) {
+    private Load(String operation, IntFunction<CompletableFuture<Long>> call, int keysPerCall, int inFlight) {
+        this.operation = operation;
         this.call = call;
-        this.limit = limit;
+        this.keysPerCall = keysPerCall;
         lanes = new CountDownLatch(inFlight);
     }
 
-    public static void main(String[] arguments) throws InterruptedException {
-        Map<String, String> options = new HashMap<>(
-                Map.of("--in-flight", "256", "--warmup", "2", "--seconds", "5", "--value-bytes", "256"));
-        for (int i = 0; i + 1 < arguments.length; i += 2) {
-            options.put(arguments[i], arguments[i + 1]);
-        }
-        String client = options.getOrDefault("--client", "");
-        String operation = options.getOrDefault("--operation", "");
-        String endpoints = options.get("--endpoints");
-        if (!client.matches("kvorum|etcd") || !operation.matches("put|get") || endpoints == null) {
-            fail("usage: Load --client kvorum|etcd --operation put|get --endpoints HOST:PORT,...");
-        }
-        int inFlight = Integer.parseInt(options.get("--in-flight"));
-        int valueBytes = Integer.parseInt(options.get("--value-bytes"));
-        List<byte[]> values = Stream.generate(() -> randomBytes(valueBytes)).limit(KEYS).toList();
-        List<String> keys = Stream.iterate(0, key -> key + 1).limit(KEYS)
-                .map(key -> String.format(Locale.ROOT, "bench/%08d", key)).toList();
-        try (Store store = client.equals("kvorum") ? new KvorumStore(endpoints, keys, values)
-                : new JetcdStore(endpoints, keys, values)) {
-            if (operation.equals("get")) {
-                new Load(store::put, inFlight, KEYS).start().lanes.await();
-            }
-            Load load = new Load(operation.equals("get") ? store::get : store::put, inFlight, Long.MAX_VALUE).start();
-            sleep(options.get("--warmup"));
-            long before = load.completed.sum();
-            long from = System.nanoTime();
-            sleep(options.get("--seconds"));
-            long calls = load.completed.sum() - before;
-            double seconds = (System.nanoTime() - from) / 1e9;
-            load.limit = 0;
-            load.lanes.await();
-            System.out.printf(Locale.ROOT,
-                    "{\"client\": \"%s\", \"operation\": \"%s\", \"calls\": %d, \"seconds\": %.3f}%n",
-                    client, operation, calls, seconds);
+    public static void main(String[] arguments) throws InterruptedException, SSLException {
+        Thread.setDefaultUncaughtExceptionHandler((_, error) -> fail(error));
+        Spec spec = new Spec(arguments);
+        int inFlight = spec.number("in_flight");
+        int bulkInFlight = spec.number("bulk_in_flight");
+        int prefixKeys = spec.number("prefix_keys");
+        long warmup = spec.millis("warmup");
+        long millis = spec.millis("seconds");
+        try (Store store = connect(spec)) {
+            store.get(0).join();
+            new Load("get", store::get, 1, inFlight).measure(spec.millis("first_warmup"), millis);
+            new Load("range", _ -> store.range(), prefixKeys, bulkInFlight).measure(warmup, millis);
+            new Load("watch", _ -> store.watch(), prefixKeys, bulkInFlight).measure(warmup, millis);
+            new Load("put", store::put, 1, inFlight).measure(warmup, millis);
         }
         System.exit(0); // jetcd leaves threads behind.
     }
 
-    private Load start() {
+    private static Store connect(Spec spec) throws SSLException {
+        List<byte[]> keys = IntStream.range(0, KEYS)
+                .mapToObj(key -> String.format(Locale.ROOT, "bench/%08d", key).getBytes(StandardCharsets.UTF_8))
+                .toList();
+        List<byte[]> values = keys.stream().map(key -> valueOf(key, spec.number("value_bytes"))).toList();
+        return switch (spec.text("client")) {
+            case "kvorum" -> new KvorumStore(spec, keys, values);
+            case "etcd" -> new JetcdStore(spec, keys, values);
+            default -> throw new IllegalArgumentException("--client must be kvorum or etcd");
+        };
+    }
+
+    private void measure(long warmupMillis, long millis) throws InterruptedException {
         for (long lane = lanes.getCount(); lane > 0; lane--) {
             next();
         }
-        return this;
+        Thread.sleep(warmupMillis);
+        Duration cpuBefore = cpuTime();
+        long before = completed.sum();
+        long from = System.nanoTime();
+        Thread.sleep(millis);
+        long keys = completed.sum() - before;
+        double seconds = (System.nanoTime() - from) / 1e9;
+        double cpuSeconds = cpuTime().minus(cpuBefore).toNanos() / 1e9;
+        isDone = true;
+        lanes.await();
+        System.out.printf(Locale.ROOT, "{\"operation\": \"%s\", \"keys\": %d, \"seconds\": %.3f, \"cpu_seconds\": %.3f}%n",
+                operation, keys, seconds, cpuSeconds);
     }
 
     private void next() {
-        long number = started.getAndIncrement();
-        if (number >= limit) {
+        if (isDone) {
             lanes.countDown();
             return;
         }
-        call.apply((int) (number % KEYS)).whenComplete((right, error) -> {
-            if (error != null || !right) {
-                fail(error != null ? error.toString() : "wrong result for key " + number % KEYS);
+        call.apply((int) (started.getAndIncrement() % KEYS)).thenAccept(right -> {
+            if (right != keysPerCall) {
+                throw new IllegalStateException("a " + operation + " has " + right + " right results of " + keysPerCall);
             }
-            completed.increment();
+            completed.add(right);
             next();
-        });
+        }).exceptionally(Load::fail);
     }
 
-    private static byte[] randomBytes(int count) {
-        byte[] bytes = new byte[count];
-        ThreadLocalRandom.current().nextBytes(bytes);
-        return bytes;
+    private static Duration cpuTime() {
+        return ProcessHandle.current().info().totalCpuDuration().orElseThrow();
     }
 
-    private static void sleep(String seconds) throws InterruptedException {
-        Thread.sleep(Math.round(1000 * Double.parseDouble(seconds)));
+    private static byte[] valueOf(byte[] key, int bytes) {
+        byte[] value = new byte[bytes];
+        ThreadLocalRandom.current().nextBytes(value);
+        System.arraycopy(key, 0, value, 0, key.length);
+        return value;
     }
 
-    private static void fail(String message) {
-        System.err.println(message);
+    private static Void fail(Throwable error) {
+        error.printStackTrace();
         Runtime.getRuntime().halt(1);
+        return null;
     }
 }

@@ -2,11 +2,15 @@ package io.kvorum.bench;
 
 import java.util.concurrent.CompletableFuture;
 
-/** A client under load. Both calls complete with whether the result was right. */
+/** A client under load. Each call completes with the number of right results: keys that were read or written, or events. */
 interface Store extends AutoCloseable {
-    CompletableFuture<Boolean> put(int key);
+    CompletableFuture<Long> get(int key);
 
-    CompletableFuture<Boolean> get(int key);
+    CompletableFuture<Long> range();
+
+    CompletableFuture<Long> watch();
+
+    CompletableFuture<Long> put(int key);
 
     @Override
     void close();
