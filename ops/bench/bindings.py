@@ -134,7 +134,7 @@ def running_encrypted(under: Path) -> Iterator[Cluster]:
 
 def _write_secrets(secrets: Path) -> None:
     ca = issuing.make_ca("bench", time.time())
-    pair = issuing.issue(ca, "member", ["127.0.0.1"], now=time.time())
+    pair = issuing.issue(ca, "member", ["127.0.0.1", "localhost"], now=time.time())
     (secrets / "ca.pem").write_bytes(ca.certificate)
     (secrets / "member.pem").write_bytes(pair.certificate)
     (secrets / "member-key.pem").write_bytes(pair.key)

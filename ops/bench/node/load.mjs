@@ -28,7 +28,9 @@ const CLIENTS = {
   async etcd(hosts, secrets) {
     const { Etcd3 } = await import("etcd3");
     const credentials = secrets ? { rootCertificate: readFileSync(`${secrets}/ca.pem`) } : undefined;
-    const client = new Etcd3({ hosts, credentials });
+    // Node refuses an IP address as the server's name.
+    const grpcOptions = secrets ? { "grpc.ssl_target_name_override": "localhost" } : {};
+    const client = new Etcd3({ hosts, credentials, grpcOptions });
     return {
       put: async (key, value) => Number((await client.put(key).value(value).exec()).header.revision),
       get: (key) => client.get(key).buffer(),
