@@ -18,6 +18,7 @@ root.
     rounds       lets the systems take turns at a workload
     delay/       simulates a slow disk or a distant member; `relays` puts it between members
     bursts       compares the put rates of two Python clients
+    pythonload   the Python client's counterpart of node/ and java/
 
 `scale` is part of the section `throughput`. `bindings`, with node/ and java/, is part of `clients`. `holdups`, `backup`
 and `security` are parts of `maintenance`, `nativenoise` of `noisy`, and `cores` and `broadcasts` of `everyday`.

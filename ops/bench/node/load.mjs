@@ -1,4 +1,4 @@
-// The load program for the Node client and npm etcd3. ops/bench/bindings.py runs it, and describes its options and output.
+// The load program for the Node client and npm etcd3. ops/bench/bindings.py describes its options and output.
 import { randomBytes } from "node:crypto";
 import { on } from "node:events";
 import { readFileSync } from "node:fs";
@@ -12,8 +12,8 @@ import { parseArgs } from "node:util";
 const CLIENTS = {
   async kvorum(endpoints, secrets) {
     const { Client, prefix } = await import("../../../bindings/node/build/src/index.js");
-    const curve = secrets ? { serverKey: `${secrets}/server.key`, clientKey: `${secrets}/client.key_secret` } : undefined;
-    const client = new Client({ endpoints, curve });
+    const keys = { serverKey: `${secrets}/server.key`, clientKey: `${secrets}/client.key_secret` };
+    const client = new Client({ endpoints, curve: secrets ? keys : undefined });
     return {
       put: async (key, value) => (await client.put(key, value)).revision,
       get: async (key) => (await client.get(key))?.value,
@@ -49,13 +49,14 @@ const CLIENTS = {
 };
 
 const TEXTS = ["client", "endpoints", "secrets", "prefix"];
-const NUMBERS = ["prefix_keys", "revision", "value_bytes", "in_flight", "bulk_in_flight", "first_warmup", "warmup", "seconds"];
-const NAMES = [...TEXTS, ...NUMBERS];
+const NUMBERS = ["prefix_keys", "revision", "value_bytes", "in_flight", "bulk_in_flight"];
+const TIMES = ["first_warmup", "warmup", "seconds"];
+const NAMES = [...TEXTS, ...NUMBERS, ...TIMES];
 const { values: spec } = parseArgs({ options: Object.fromEntries(NAMES.map((name) => [name, { type: "string" }])) });
 const missing = NAMES.find((name) => spec[name] === undefined);
 if (missing) throw new Error(`--${missing} is required`);
 if (!Object.hasOwn(CLIENTS, spec.client)) throw new Error("--client must be kvorum or etcd");
-for (const name of NUMBERS) spec[name] = Number(spec[name]);
+for (const name of [...NUMBERS, ...TIMES]) spec[name] = Number(spec[name]);
 
 const client = await CLIENTS[spec.client](spec.endpoints.split(","), spec.secrets);
 const KEYS = Array.from({ length: 10_000 }, (_, index) => Buffer.from(`bench/${String(index).padStart(8, "0")}`));
@@ -89,7 +90,8 @@ const OPERATIONS = {
     return count;
   },
   async put(index) {
-    if (!((await client.put(KEYS[index], VALUES[index])) > 0)) throw new Error(`the put of ${KEYS[index]} has no revision`);
+    const revision = await client.put(KEYS[index], VALUES[index]);
+    if (!(revision > 0)) throw new Error(`the put of ${KEYS[index]} has no revision`);
     return 1;
   },
 };

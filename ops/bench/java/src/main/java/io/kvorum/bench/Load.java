@@ -13,7 +13,7 @@ import java.util.function.IntFunction;
 import java.util.stream.IntStream;
 import javax.net.ssl.SSLException;
 
-/** The load program for the Java client and jetcd. ops/bench/bindings.py runs it, and describes its options and output. */
+/** The load program for the Java client and jetcd. ops/bench/bindings.py describes its options and output. */
 public final class Load {
     private static final int KEYS = 10_000;
 
@@ -76,7 +76,8 @@ public final class Load {
         double cpuSeconds = cpuTime().minus(cpuBefore).toNanos() / 1e9;
         isDone = true;
         lanes.await();
-        System.out.printf(Locale.ROOT, "{\"operation\": \"%s\", \"keys\": %d, \"seconds\": %.3f, \"cpu_seconds\": %.3f}%n",
+        System.out.printf(Locale.ROOT,
+                "{\"operation\": \"%s\", \"keys\": %d, \"seconds\": %.3f, \"cpu_seconds\": %.3f}%n",
                 operation, keys, seconds, cpuSeconds);
     }
 
@@ -87,7 +88,7 @@ public final class Load {
         }
         call.apply((int) (started.getAndIncrement() % KEYS)).thenAccept(right -> {
             if (right != keysPerCall) {
-                throw new IllegalStateException("a " + operation + " has " + right + " right results of " + keysPerCall);
+                throw new IllegalStateException(operation + ": " + right + " right results of " + keysPerCall);
             }
             completed.add(right);
             next();

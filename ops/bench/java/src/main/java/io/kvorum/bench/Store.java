@@ -2,7 +2,7 @@ package io.kvorum.bench;
 
 import java.util.concurrent.CompletableFuture;
 
-/** A client under load. Each call completes with the number of right results: keys that were read or written, or events. */
+/** A client under load. Each call completes with the number of right results: keys read or written, or events. */
 interface Store extends AutoCloseable {
     CompletableFuture<Long> get(int key);
 
