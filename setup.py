@@ -46,6 +46,7 @@ CLIENT_NEEDS = [
     "click>=8.4.1",
     "google-crc32c>=1.8",
     "h2>=4.1",
+    "hpack>=4.0",
     "prometheus-client>=0.20",
     "protobuf>=6.31.1",
     "pyyaml>=6.0.3",

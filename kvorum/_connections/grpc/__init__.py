@@ -2,8 +2,8 @@
 
     channel ──batches──▶ GrpcSocket ──▶ Bridge ──gRPC calls──▶ Http2 ──▶ TCP or a Unix socket, with or without TLS
                          socket_thread  bridge, streams,       http2,    dialing
-                                        watches, renewals,     statuses
-                                        snapshots, progress
+                                        watches, renewals,     calls, slots, statuses,
+                                        snapshots, progress    header_cache
 
 The channels of kvorum.core see a node without client sessions, which would make it safe to repeat a write. So they
 retry reads and resume watches as always, send each write once, and report it as ambiguous if its response is lost.

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, NamedTuple
 
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._connections.grpc import streams
-from kvorum._connections.grpc.http2 import Http2, Metadata
+from kvorum._connections.grpc.calls import Metadata, Outcome, Unary
+from kvorum._connections.grpc.http2 import Http2
 from kvorum._connections.grpc.renewals import Renewals
 from kvorum._connections.grpc.snapshots import Snapshots
 from kvorum._connections.grpc.statuses import NOT_GRPC, Unprocessed
@@ -29,6 +31,8 @@ from kvorum.wire import METHODS, Kind, Method, Record
 _NO_CALLS = "has sent GOAWAY before the first request: it is stopping, or allows fewer than 5 requests per connection"
 _NO_CLUSTER = "does not tell its cluster before a login: to use it, name it with --endpoints"
 _NO_HASHES = "a password hash needs kvorum, but the server is etcd or a gRPC proxy"
+_NOT_UNARY = frozenset({Method.HELLO, Method.SNAPSHOT, Method.LEASE_KEEP_ALIVE})
+"""The calls of the channel that are not a single unary gRPC call."""
 
 
 class _NotKvorum(KvorumError):
@@ -44,7 +48,8 @@ class _Running(NamedTuple):
 class Bridge:
     """Serves a channel's records with gRPC calls on one HTTP/2 connection.
 
-    Each call or stream is a task of `tasks`. `respond` passes a batch to the channel.
+    A unary gRPC call ends in a callback. Each other call or stream is a task of `tasks`. `respond` passes a batch to
+    the channel.
     """
 
     def __init__(
@@ -54,6 +59,7 @@ class Bridge:
         self._connection = connection
         self._tasks = tasks
         self._respond = respond
+        self._unary: dict[int, Unary] = {}
         self._running: dict[int, _Running] = {}
         self._snapshots = Snapshots(connection, tasks, self._announce_remainder)
         self._watches = Watches(connection, tasks)
@@ -91,18 +97,21 @@ class Bridge:
                 raise
 
     def handle(self, record: Record) -> None:
-        """Process a record of the channel: store its auth token, start a task for a call or a stream, or pass it on.
+        """Process a record of the channel: store its auth token, start a call or a stream, or pass it on.
 
-        A record for a running task goes to that task's inbox, except for STREAM_CLOSE, which cancels the task.
+        A record for a running task goes to that task's inbox. STREAM_CLOSE cancels a unary call or a task.
         """
         if record.kind == Kind.TOKEN:
             self._token = record.payload
         elif record.kind in (Kind.CALL, Kind.STREAM_OPEN):
             # In a request, the status field is the token slot, and 0 means no token.
             metadata = [(b"token", self._token)] if record.status else []
-            inbox: asyncio.Queue[bytes] = asyncio.Queue()
-            task = self._tasks.create_task(self._run(record, metadata, inbox))
-            self._running[record.id] = _Running(task, inbox, record.kind == Kind.CALL)
+            if record.kind == Kind.CALL and record.method not in _NOT_UNARY:
+                self._start_unary(record, metadata)
+            else:
+                self._start_task(record, metadata)
+        elif record.kind == Kind.STREAM_CLOSE and record.id in self._unary:
+            self._connection.release(self._unary.pop(record.id))
         elif record.id not in self._running:
             pass  # it has just ended
         elif record.kind == Kind.STREAM_CLOSE:
@@ -133,44 +142,59 @@ class Bridge:
             snapshots = b"".join(map(SNAPSHOT_ID.pack, self._snapshots.open))
             self._respond(wire.encode(0, Kind.REPLY, GOING_AWAY, 0, snapshots))
 
-    async def _run(self, record: Record, metadata: Metadata, inbox: asyncio.Queue[bytes]) -> None:
-        """Serve a call or a stream to its end, and send the channel its reply or its STREAM_CLOSE, with any error."""
-        is_call = record.kind == Kind.CALL
-        status = 0
-        payload = b""
-        try:
-            if is_call:
-                payload = await self._call(Method(record.method), record.payload, metadata)
-            else:
-                await self._stream(record, metadata, inbox)
-        except KvorumError as error:
-            if isinstance(error, errors.ConnectionLost) and self.is_finished:
-                return  # the socket's end tells the channel, with the reason
-            reported = error
-            if self._url.options.is_library and isinstance(error, errors.RequestTooLarge):
-                reported = errors.RequestTooLarge()  # as over the native protocol; a command prints what etcdctl prints
-            status = _status_of(reported)
-            payload = reported.text.encode()
-        finally:
-            self._running.pop(record.id, None)
-        self._respond(
-            wire.encode(record.method, Kind.REPLY if is_call else Kind.STREAM_CLOSE, status, record.id, payload)
-        )
-
-    async def _call(self, method: Method, request: bytes, metadata: Metadata) -> bytes:
-        """Serve one call of the channel, and return its encoded response. Most methods are a single unary gRPC call."""
-        if method is Method.HELLO:
-            return (await self._hello(pb.HelloRequest.FromString(request), metadata)).SerializeToString()
+    def _start_unary(self, record: Record, metadata: Metadata) -> None:
+        method = Method(record.method)
         # A login right after Hello belongs to the connection's setup (see server_is_stopping).
         if method is Method.AUTHENTICATE and self._connection.accepted_id == self._setup_id:
             self._setup_id += 2  # a client's streams have odd IDs
+        done = partial(self._finish, record)
+        if method is Method.USER_ADD and not self._is_kvorum and _has_hash(record.payload):
+            done(errors.Refused(_NO_HASHES, Code.UNIMPLEMENTED))  # etcd 3.5 would make the hash itself the password
+            return
+        try:
+            self._unary[record.id] = self._connection.start_unary(METHODS[method].path, record.payload, metadata, done)
+        except errors.RequestTooLarge as error:
+            done(error)
+
+    def _start_task(self, record: Record, metadata: Metadata) -> None:
+        inbox: asyncio.Queue[bytes] = asyncio.Queue()
+        task = self._tasks.create_task(self._run(record, metadata, inbox))
+        self._running[record.id] = _Running(task, inbox, record.kind == Kind.CALL)
+
+    async def _run(self, record: Record, metadata: Metadata, inbox: asyncio.Queue[bytes]) -> None:
+        """Serve a stream, or a call that is not unary, to its end."""
+        outcome: Outcome = b""
+        try:
+            if record.kind == Kind.CALL:
+                outcome = await self._call(Method(record.method), record.payload, metadata)
+            else:
+                await self._stream(record, metadata, inbox)
+        except KvorumError as error:
+            outcome = error
+        finally:
+            self._running.pop(record.id, None)
+        self._finish(record, outcome)
+
+    def _finish(self, record: Record, outcome: Outcome) -> None:
+        """Send the channel the reply to a call, or the STREAM_CLOSE of a stream, with any error."""
+        self._unary.pop(record.id, None)
+        kind = Kind.REPLY if record.kind == Kind.CALL else Kind.STREAM_CLOSE
+        if isinstance(outcome, bytes):
+            self._respond(wire.encode(record.method, kind, 0, record.id, outcome))
+            return
+        if isinstance(outcome, errors.ConnectionLost) and self.is_finished:
+            return  # the socket's end tells the channel, with the reason
+        if self._url.options.is_library and isinstance(outcome, errors.RequestTooLarge):
+            outcome = errors.RequestTooLarge()  # as over the native protocol; a command prints what etcdctl prints
+        self._respond(wire.encode(record.method, kind, _status_of(outcome), record.id, outcome.text.encode()))
+
+    async def _call(self, method: Method, request: bytes, metadata: Metadata) -> bytes:
+        """Serve a call that is not unary, and return its encoded response."""
+        if method is Method.HELLO:
+            return (await self._hello(pb.HelloRequest.FromString(request), metadata)).SerializeToString()
         if method is Method.SNAPSHOT:
             return await self._snapshots.respond(pb.SnapshotRequest.FromString(request), metadata)
-        if method is Method.LEASE_KEEP_ALIVE:
-            return await self._renewals.renew(request, metadata)
-        if method is Method.USER_ADD and not self._is_kvorum and pb.AuthUserAddRequest.FromString(request).is_hashed:
-            raise errors.Refused(_NO_HASHES, Code.UNIMPLEMENTED)  # etcd 3.5 would make the hash itself the password
-        return await self._connection.unary(METHODS[method].path, request, metadata)
+        return await self._renewals.renew(request, metadata)
 
     def _stream(self, record: Record, metadata: Metadata, inbox: asyncio.Queue[bytes]) -> Coroutine[Any, Any, None]:
         def deliver(message: bytes) -> None:
@@ -263,6 +287,10 @@ class Bridge:
         if not header.cluster_id:
             raise errors.Unavailable(_NO_CLUSTER)
         return header
+
+
+def _has_hash(user_add: bytes) -> bool:
+    return pb.AuthUserAddRequest.FromString(user_add).is_hashed
 
 
 def _status_of(error: KvorumError) -> int:

@@ -148,18 +148,24 @@ def _is_host_and_port(url: str) -> bool:
 async def _connect(url: ClientUrl, address: str, context: ssl.SSLContext | None) -> Http2:
     if context is not None:
         context.set_alpn_protocols(["h2"])
+    loop = asyncio.get_running_loop()
     if url.startswith("unix"):
         name = os.path.basename(address).partition(":")[0]  # as clientv3 derives it
-        streams = await asyncio.open_unix_connection(address, ssl=context, server_hostname=name if context else None)
-        return Http2(*streams, "localhost", url.options)
+        connection = Http2("localhost", url.options)
+        await loop.create_unix_connection(
+            lambda: connection, address, ssl=context, server_hostname=name if context else None
+        )
+        return connection
     parts = urlsplit(url)
-    streams = await asyncio.open_connection(
+    connection = Http2(parts.netloc, url.options)
+    await loop.create_connection(
+        lambda: connection,
         address,
-        parts.port,
+        parts.port or 0,
         ssl=context,
         server_hostname=(parts.hostname or "").removesuffix(".") if context else None,  # RFC 6066, section 3
     )
-    return Http2(*streams, parts.netloc, url.options)
+    return connection
 
 
 async def _handshake(url: ClientUrl, address: str, context: ssl.SSLContext | None) -> Http2:

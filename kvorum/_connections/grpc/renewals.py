@@ -14,7 +14,8 @@ from google.protobuf.message import DecodeError
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._connections.grpc.http2 import Http2, Metadata
+from kvorum._connections.grpc.calls import Metadata
+from kvorum._connections.grpc.http2 import Http2
 from kvorum.errors import KvorumError
 from kvorum.wire import METHODS, Method
 

@@ -1,38 +1,32 @@
-"""A limit on concurrent tasks. Unlike in asyncio.Semaphore, cancelling one of thousands of waiters takes O(1)."""
+"""A limit on concurrent calls. Cancelling one of thousands that wait takes O(1)."""
 
 from __future__ import annotations
 
-import asyncio
-from collections import deque
+from collections import OrderedDict
+from collections.abc import Callable
 
 
-class Slots:
-    """A semaphore: `async with` holds one of `count` slots. Tasks get them in the order of their arrival."""
+class Slots[T]:
+    """A semaphore with `count` slots. It calls `grant` with each item that gets one, in the order of their arrival."""
 
-    def __init__(self, count: int) -> None:
-        self._free = count
-        self._waiting: deque[asyncio.Future[None]] = deque()
+    def __init__(self, count: int, grant: Callable[[T], None]) -> None:
+        self._count = count
+        self._grant = grant
+        self._holders: set[T] = set()
+        self._waiting: OrderedDict[T, None] = OrderedDict()
 
-    async def __aenter__(self) -> None:
-        if self._free:
-            self._free -= 1
+    def request(self, item: T) -> None:
+        if len(self._holders) < self._count:
+            self._holders.add(item)
+            self._grant(item)
+        else:
+            self._waiting[item] = None
+
+    def release(self, item: T) -> None:
+        """Pass on the item's slot, or end its wait for one."""
+        if item not in self._holders:
+            self._waiting.pop(item, None)
             return
-        granted = asyncio.get_running_loop().create_future()
-        self._waiting.append(granted)
-        try:
-            await granted
-        except asyncio.CancelledError:
-            if not granted.cancelled():  # it was given a slot just before the cancellation
-                self._release()
-            raise
-
-    async def __aexit__(self, *_: object) -> None:
-        self._release()
-
-    def _release(self) -> None:
-        while self._waiting:
-            granted = self._waiting.popleft()
-            if not granted.cancelled():
-                granted.set_result(None)
-                return
-        self._free += 1
+        self._holders.remove(item)
+        if self._waiting:
+            self.request(self._waiting.popitem(last=False)[0])

@@ -12,7 +12,8 @@ from collections.abc import Callable
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._connections.grpc.http2 import Http2, Metadata
+from kvorum._connections.grpc.calls import Metadata
+from kvorum._connections.grpc.http2 import Http2
 from kvorum._connections.grpc.statuses import RefusedStream, Unprocessed
 from kvorum.core.login import renews
 from kvorum.errors import Code, KvorumError

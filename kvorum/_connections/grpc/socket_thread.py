@@ -128,6 +128,7 @@ class _Worker:
         self._takes_requests = True
         self._loop = _Loop(selectors.PollSelector())  # a forked child would share the state of epoll
         self._is_closing = False
+        self._is_ring_due = False
         # call_soon_threadsafe() ignores every OSError, also the TimeoutError that a signal handler raises in it.
         self._wakeup = Wakeup()
         self._loop.add_reader(self._wakeup.fd, self._on_wakeup)
@@ -220,7 +221,14 @@ class _Worker:
                 self._respond(wire.encode(record.method, wire.Kind.REPLY, UNPROCESSED, record.id, text))
 
     def _respond(self, batch: bytes) -> None:
+        """Queue a batch for the owner. All batches of one turn of the loop share a wake-up."""
         self.responses.append(batch)
+        if not self._is_ring_due:
+            self._is_ring_due = True
+            self._loop.call_soon(self._ring)
+
+    def _ring(self) -> None:
+        self._is_ring_due = False
         with suppress(BlockingIOError, ConnectionError):  # the owner has been woken, or has closed the socket
             self._bell.send(b"!")
 

@@ -11,7 +11,8 @@ from contextlib import aclosing
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._connections.grpc.http2 import Http2, Metadata
+from kvorum._connections.grpc.calls import Metadata
+from kvorum._connections.grpc.http2 import Http2
 from kvorum._connections.grpc.statuses import Unprocessed
 from kvorum.core.login import renews
 from kvorum.core.range_stream import SUSPENDED

@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._connections.grpc import progress, statuses
-from kvorum._connections.grpc.http2 import Call, Http2, Metadata
+from kvorum._connections.grpc.calls import Metadata, Stream
+from kvorum._connections.grpc.http2 import Http2
 from kvorum.core.watch import without_fragments
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Method
@@ -156,7 +157,7 @@ class _SharedStream:
 
     async def _run(self, connection: Http2, metadata: Metadata) -> None:
         """Send the requests and dispatch the responses. When the stream ends, set `error` and wake all watches."""
-        call: Call | None = None
+        call: Stream | None = None
         try:
             async with connection.call(METHODS[Method.WATCH].path, metadata) as call:
                 await call.send(await self._outbox.get(), last=False)
@@ -173,7 +174,7 @@ class _SharedStream:
         for watch in (*self._uncreated, *self.watches):  # a refused create first: other errors end the connection
             watch.inbox.put_nowait(b"")
 
-    async def _send_all(self, call: Call) -> None:
+    async def _send_all(self, call: Stream) -> None:
         while True:
             request = await self._outbox.get()
             if request is _PROGRESS:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import io
 import itertools
@@ -146,21 +145,15 @@ def test_calls_beyond_the_limit_wait_and_renewals_and_probes_pass_them(etcd, cli
 
 
 def test_a_cancelled_waiter_loses_no_slot():
-    slots = Slots(1)
-
-    async def use():
-        async with slots:
-            return "done"
-
-    async def main():
-        async with slots:
-            waiting, granted, last = (asyncio.create_task(use()) for _ in range(3))
-            await asyncio.sleep(0)
-            waiting.cancel()
-        granted.cancel()
-        return await asyncio.wait_for(last, HANG_SECONDS)
-
-    assert asyncio.run(main()) == "done"
+    granted = []
+    slots = Slots(1, granted.append)
+    for item in ("first", "waiting", "granted", "last"):
+        slots.request(item)
+    for item in ("waiting", "first", "first"):
+        slots.release(item)
+    assert granted == ["first", "granted"]
+    slots.release("granted")
+    assert granted == ["first", "granted", "last"]
 
 
 # ---- outcomes

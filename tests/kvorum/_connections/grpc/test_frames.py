@@ -275,6 +275,61 @@ def test_a_reset_after_the_trailers_changes_nothing(peer, client):
         client.put("a", bytes(500_000))
 
 
+# ---- unary calls
+
+
+def test_calls_go_on_while_the_server_changes_the_size_of_its_header_table(peer, client):
+    for size in (4096, 100, 0, 0, 4096, 200):
+        client.put("a", "b")
+        with peer.links[0].acting():
+            peer.links[0].h2.update_settings({SettingCodes.HEADER_TABLE_SIZE: size})
+        for _ in range(3):
+            client.get("a")
+            client.put("a", "b")
+    assert [request.method for request in peer.requests] == (["Put"] + ["Range", "Put"] * 3) * 6
+    assert set(links_of(peer)) == {0}
+
+
+def test_large_and_small_requests_share_the_window(peer, client):
+    values = [bytes([number]) * size for number, size in enumerate((300_000, 1, 70_000, 1, 16_375, 200_000))]
+    calls = [client.submit(Method.PUT, pb.PutRequest(key=b"a", value=value).SerializeToString()) for value in values]
+    for call in calls:
+        client.wait(call)
+        assert call.error is None
+    assert sorted(pb.PutRequest.FromString(request.message).value for request in peer.requests) == values
+
+
+def test_a_second_response_is_an_error(peer, client):
+    peer.first(lambda request: request.finish(pb.PutResponse(), pb.PutResponse()))
+    with pytest.raises(errors.Ambiguous, match="exactly one response"):
+        client.put("a", "b")
+
+
+def test_a_cancelled_call_frees_its_stream_or_is_never_sent(peer):
+    def put(id):
+        return Method.PUT, Kind.CALL, 0, id, b"%d" % id
+
+    def cancel(id):
+        return Method.PUT, Kind.STREAM_CLOSE, 0, id, b""
+
+    peer.streams_max = 1
+    peer.first(lambda _: None)
+    with closing(GrpcSocket(ClientUrl(peer.url, OPTIONS))) as socket:
+        exchange(socket, HELLO)
+        socket.send(b"".join(wire.encode(*put(id)) for id in (2, 3, 4)))
+        eventually(lambda: peer.requests, what="the first put")
+        assert exchange(socket, cancel(3), cancel(2)).id == 4
+    assert [request.message for request in peer.requests] == [b"2", b"4"]
+
+
+def test_calls_that_wait_when_the_connection_ends_go_to_the_next(peer, client):
+    peer.streams_max = 1
+    peer.first(lambda request: request.link.hang_up())
+    first, *others = put_all(client, 5)
+    assert (type(first), others) == (errors.ConnectionLost, [None] * 4)
+    assert links_of(peer) == [0, 1, 1, 1, 1]
+
+
 # ---- statuses
 
 
