@@ -66,3 +66,13 @@ def test_a_past_list_equals_the_list_at_that_time(tmp_path, monkeypatch, seed):
                 page = store.range(start, b"l", revision=revision, limit=5)
                 assert (list(page.kvs), page.count) == (expected[:5], len(expected))
     assert sum(kv is not None for kv in guessed) > 100
+
+
+def test_a_version_from_before_a_deletion_is_not_taken_for_the_previous_one():
+    store = Store()
+    store.txn(success=[put_op(key, b"first") for key in KEYS])
+    store.delete(KEYS[5])
+    revision = store.put(KEYS[5], b"created again").header.revision
+    expected = list(store.range(b"k", b"l").kvs)
+    store.txn(success=[put_op(key, b"second") for key in KEYS])
+    assert list(store.range(b"k", b"l", revision=revision).kvs) == expected
