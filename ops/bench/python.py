@@ -18,6 +18,7 @@ import kvorum
 import kvorum.aio
 from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
+from ops.bench import python_ranges
 from ops.bench.figures import Options, Row, Table
 from ops.bench.systems import BOTH, CALL_SECONDS_MAX, Cluster, running
 
@@ -156,4 +157,4 @@ def run(options: Options) -> list[Table]:
                 rows += compare(cluster, style, operation, options.quick)
         columns = ("etcd's API on grpcio", "kvorum's client", "")
         tables.append(Table(f"on {system}", "" if tables else method, rows, columns))
-    return tables
+    return [*tables, python_ranges.table(options)]
