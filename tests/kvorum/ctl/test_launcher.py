@@ -25,7 +25,7 @@ OWN = {
     "kvorum._client": """base callbacks connection_state interfaces iterators keeper namespace pairs renewer wakeup
         workers""",
     "kvorum._connections": "call_transport etcd3 lookup resolver sockets transport waiting",
-    "kvorum._shared": "durations go_syntax host_port key_paths key_text spelling window",
+    "kvorum._shared": "durations go_syntax host_port key_paths key_text printable spelling window",
     "kvorum._shared.cli": "interruption progress",
     "kvorum._shared.overview": "addresses",
     "kvorum.core": """api auth backlog backoff browse call callers changes channel chunks client_urls connection dial
@@ -96,11 +96,11 @@ def test_get_imports_only_the_listed_modules(node: FakeNode) -> None:
 
 @pytest.mark.parametrize("protobuf", ["upb", "python"])
 def test_a_deferred_module_is_imported_when_it_is_needed(node: FakeNode, protobuf: str) -> None:
-    """JSON needs base64 while the command runs. Protobuf without its C extension needs python_message at the start."""
+    """The output needs json while the command runs. Protobuf in pure Python needs python_message at the start."""
     ctl(f"--endpoints={node.address}", "put", "a", "1")
     output, imported = launch(node, "get", "a", "-w", "json", PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=protobuf)
     assert json.loads(output)["kvs"][0]["value"] == "MQ=="
-    assert "base64" in imported
+    assert "json" in imported
 
 
 @pytest.mark.parametrize("leftover", LEFTOVERS)
