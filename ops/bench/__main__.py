@@ -31,6 +31,7 @@ from ops.bench.systems import ROOT
 SECTIONS = (
     "everyday", "values", "transactions", "sustained", "keyspace", "disk", "bulk", "throughput", "slow", "large",
     "kubernetes", "clients", "python", "maintenance", "noisy", "coordination", "failover", "age", "files", "sites",
+    "tools",
 )  # fmt: skip
 REPORTS = ROOT / "build" / "bench"
 SAMPLES_AT_START, SAMPLES_BETWEEN = 3, 40
