@@ -61,12 +61,12 @@ async def double_barrier(client: aio.Client, size: int) -> None:
 async def counter(client: aio.Client, size: int) -> None:
     shared = Counter(client, "recipes/counter")
 
-    async def add(_: int) -> None:
-        for _ in range(size // WRITERS):
+    async def add(writer: int) -> None:
+        for _ in range(writer, size, WRITERS):
             await shared.add()
 
     await together(WRITERS, add)
-    expect(await shared.value() == size // WRITERS * WRITERS)
+    expect(await shared.value() == size)
 
 
 async def update(client: aio.Client, size: int) -> None:
@@ -75,12 +75,12 @@ async def update(client: aio.Client, size: int) -> None:
             balance, _ = await accounts.get(key)
             accounts.put(key, str(int(balance or 0) + amount))
 
-    async def repeat(_: int) -> None:
-        for _ in range(size // WRITERS):
+    async def repeat(writer: int) -> None:
+        for _ in range(writer, size, WRITERS):
             await client.update(transfer)
 
     await together(WRITERS, repeat)
-    expect((await client.get("recipes/bob"))[0] == b"%d" % (size // WRITERS * WRITERS))
+    expect((await client.get("recipes/bob"))[0] == b"%d" % size)
 
 
 async def service(client: aio.Client, size: int) -> None:
