@@ -2,6 +2,6 @@
 
 import sys
 
-from kvorum.ctl.main import main
+from kvorum.ctl.launcher import launch
 
-sys.exit(main())
+sys.exit(launch())

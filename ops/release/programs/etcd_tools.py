@@ -153,7 +153,7 @@ def _data_dir(given: str, name: str) -> str:
     return str(path)
 
 
-def _kvorumctl(words: list[str] | None = None) -> int:
+def _kvorumctl(words: list[str]) -> int:
     from kvorum.ctl.main import main
 
     return main(words)
@@ -193,7 +193,9 @@ def main() -> int:
     arguments, flags = split(sys.argv[1:])
     is_etcdctl = Path(sys.argv[0]).name == "etcdctl"
     if is_etcdctl and arguments[:2] != ["snapshot", "restore"]:
-        return _kvorumctl()
+        from kvorum.ctl.launcher import launch
+
+        return launch()
     try:
         return _etcdutl(arguments, flags, _GLOBAL | _CLIENT if is_etcdctl else _GLOBAL)
     except Failure as failure:

@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,6 +15,7 @@ from tests.kvorum.fake import FakeNode
 from tests.support.ctl import ctl
 from tests.timing import HANG_SECONDS
 
+ROOT = Path(__file__).parents[3]
 LIBRARIES = """click google zmq cython_runtime
     annotationlib ast atexit binascii bisect collections contextlib copy copyreg dataclasses datetime dis enum functools
     gc gettext heapq importlib inspect io ipaddress itertools keyword linecache locale math opcode operator pickle
@@ -25,7 +27,7 @@ OWN = {
     "kvorum._client": """base callbacks connection_state interfaces iterators keeper namespace pairs renewer wakeup
         workers""",
     "kvorum._connections": "call_transport etcd3 lookup resolver sockets transport waiting",
-    "kvorum._shared": "durations go_syntax host_port key_paths key_text printable spelling window",
+    "kvorum._shared": "durations go_syntax host_port key_paths key_text printable spelling varint window",
     "kvorum._shared.cli": "interruption progress",
     "kvorum._shared.overview": "addresses",
     "kvorum.core": """api auth backlog backoff browse call callers changes channel chunks client_urls connection dial
@@ -116,3 +118,19 @@ def test_output_that_is_lost_at_the_exit_is_an_error() -> None:
         done = run(LEFTOVERS["handler"], "--endpoints=127.0.0.1:1", "get", stdout=full)
     assert done.returncode == 120  # Python's code for this
     assert b"No space left on device" in done.stderr
+
+
+@pytest.mark.parametrize(("script", "name"), [("ctl.py", "kvorumctl"), ("etcd_tools.py", "etcdctl")])
+def test_the_programs_of_a_release_use_the_launcher(script: str, name: str) -> None:
+    """The tarball, the Debian package and the image do not have the wheel's entry point."""
+    program = f"""
+import atexit, sys
+atexit.register(lambda: print('kvorum.ctl.launcher' in sys.modules))
+sys.path.append({str(ROOT / "ops")!r})
+sys.argv[0] = {name!r}
+exec(open({str(ROOT / "ops/release/programs" / script)!r}).read())
+"""
+    command = [sys.executable, "-c", program, "version"]
+    output = subprocess.check_output(command, text=True, timeout=HANG_SECONDS)
+    assert output.startswith("kvorumctl version: ")
+    assert output.endswith("True\n")
