@@ -22,14 +22,38 @@ from typing import Any
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from kvorum import etcd_pb2 as pb
+from kvorum import results
+from kvorum._shared import varint
 from kvorum.results import KVMetadata
 
 _FIELDS = ("value", "key", "create_revision", "mod_revision", "version", "lease")
 """The value, and then the fields of KeyValue in the order of KVMetadata."""
+_KEYS_MIN = 64
+"""With fewer keys, setting up the columns can cost more than they save."""
+_KEY_VALUE_BYTES_MAX = 1024
+"""With larger KeyValues, the second parse for a column with gaps copies more than the columns save."""
 
 
 def pairs(reply: bytes) -> list[tuple[bytes, KVMetadata]]:
     """(value, KVMetadata) for each key of an encoded RangeResponse. Raises DecodeError if it is malformed."""
+    if _has_many_small_keys(reply):
+        return _by_columns(reply)
+    return results.pairs(pb.RangeResponse.FromString(reply))
+
+
+def _has_many_small_keys(reply: bytes) -> bool:
+    """A guess from the size of the first KeyValue, which follows the header. A wrong guess only costs time."""
+    if len(reply) < _KEYS_MIN:
+        return False
+    header_bytes = 2 + reply[1]  # its tag, its length in one byte, and its fields
+    try:
+        size, _ = varint.read(reply, header_bytes + 1)
+    except ValueError:  # there is no KeyValue, or the parser will refuse the reply
+        return False
+    return size <= _KEY_VALUE_BYTES_MAX and size * _KEYS_MIN <= len(reply)
+
+
+def _by_columns(reply: bytes) -> list[tuple[bytes, KVMetadata]]:
     message = _range_class().FromString(reply)
     header = pb.ResponseHeader.FromString(message.header)
     values, *metadata = _columns(message.kvs, reply)
