@@ -21,7 +21,8 @@ root.
     pythonload   the Python client's counterpart of node/ and java/
 
 `scale` is part of the section `throughput`. `bindings`, with node/ and java/, is part of `clients`. `holdups`, `backup`
-and `security` are parts of `maintenance`, `nativenoise` of `noisy`, and `cores` and `broadcasts` of `everyday`.
+and `security` are parts of `maintenance`, `nativenoise` of `noisy`, `python_ranges` of `python`, and `cores`,
+`broadcasts` and `one_command` of `everyday`.
 """
 
 from tests import shell_settings
