@@ -35,7 +35,7 @@ from native.key_cache import KeyCache
 from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
 from storage.mvcc import compaction, deleted_keys, dense_sweep
-from storage.mvcc.history import ANY_COST, Change, HistoricalState, deleted_by, events, revision_changes
+from storage.mvcc.history import Change, HistoricalState, deleted_by, events, revision_changes
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
 from storage.mvcc.reads import Meter, Page, PageCounts, Pieces, Steps, joined, page_steps
@@ -372,11 +372,11 @@ class Keyspace:
         return hashes.state_hashes(self.engine, self.tombstones, self.key_counts, self.revision, Meter())
 
     def history(
-        self, first: int, last: int, max_bytes: int, *, unswept: bool = False, prev: bool = True, enough: int = ANY_COST
+        self, first: int, last: int, cost_max: int, *, unswept: bool = False, prev: bool = True
     ) -> list[Change]:
-        """The changes of revisions `first` to `last` inclusive: whole revisions up to about `max_bytes`, and at least
-        one. A range tombstone counts as one change; `revision_changes` expands it. Without `prev`, Change.prev is
-        empty. `enough` can end the read earlier (storage.mvcc.history.events).
+        """The changes of revisions `first` to `last` inclusive: whole revisions, until their cost reaches `cost_max`
+        (storage.mvcc.history.events). A range tombstone counts as one change; `revision_changes` expands it. Without
+        `prev`, Change.prev is empty.
 
         Raises Compacted if `first` is below the compaction revision. With `unswept`, compacted revisions stay readable
         until the sweep begins to free them.
@@ -384,7 +384,7 @@ class Keyspace:
         self._require_events(first, unswept)
         # The revision up to which no previous values are loaded.
         without_prev = self.compacted if prev else self.revision
-        return events(self.engine, self.tombstones, first, min(last, self.revision), max_bytes, without_prev, enough)
+        return events(self.engine, self.tombstones, first, min(last, self.revision), cost_max, without_prev)
 
     def revision_changes(self, revision: int, *, prev: bool = True, unswept: bool = False) -> Iterator[list[Change]]:
         """All changes of a revision, in slices. A range tombstone is expanded into a deletion for each key. Raises

@@ -60,11 +60,6 @@ from storage.sizes.memory import SIZES
 from storage.state import auth
 
 HOLD_TICKS: Final = 50
-READ_BYTES = 256 << 10
-"""The approximate size limit of one read of the history. A HistoryRequest can take several such reads.
-
-Each read opens its own cursors, which costs as much as dozens of rows.
-"""
 SELECTED_READS_MAX = 8
 """The most unfinished reads of the history of selected key ranges that are kept between two requests.
 
@@ -268,25 +263,20 @@ class WatchFeed:
         covered = min(first - 1, head)  # the last revision that has been read completely
         size = 0
         rows = 0  # the changes that were read, plus the cost in rows of searching for the selected ones
-        bytes_max = min(READ_BYTES, request.bytes_max)  # the limit of each single read in the loop
         selected = self._selected.pop((request.selection, first), None)
-        while covered < head and size + ROW_BYTES * rows < request.bytes_max:
-            # A read ends once it is half full, so that it seldom meets a revision that does not fit.
-            enough = min(bytes_max // 2, request.bytes_max - size - ROW_BYTES * rows)
+        while covered < head and (cost_left := request.bytes_max - size - ROW_BYTES * rows) > 0:
             if request.selection and covered >= keyspace.compacted:
                 # Begin a new read, unless the kept one continues exactly here and has revisions left.
                 if selected is None or selected.covered != covered or selected.last == covered:
                     selection = unpack(request.selection)
                     selected = SelectedHistory(keyspace.engine, keyspace.tombstones, selection, covered + 1, head)
-                step_changes = selected.step(bytes_max, enough)
+                step_changes = selected.step(cost_left)
                 covered = selected.covered
                 rows = rows + selected.overhead
             else:
                 last = keyspace.compacted if request.selection else head
                 try:
-                    step_changes = keyspace.history(
-                        covered + 1, last, bytes_max, unswept=True, prev=self._prev, enough=enough
-                    )
+                    step_changes = keyspace.history(covered + 1, last, cost_left, unswept=True, prev=self._prev)
                 except errors.Compacted:
                     # Only the first read can fail: the others begin at later revisions, and no sweep runs meanwhile.
                     break

@@ -44,7 +44,6 @@ STEP_BYTES = 1 << 20
 ROW_BYTES: Final = 512
 """The bytes that each change counts toward the *cost* of a read, in addition to its size. Reading a row takes about as
 long as reading this many bytes."""
-ANY_COST: Final = 1 << 60
 REVISION_BYTES_MAX = 16 << 20
 """The size above which `events` replaces the changes of one revision by a placeholder, unless the caller allows more. A
 revision with a single change is never replaced."""
@@ -232,38 +231,28 @@ def _entries_of(changes: Iterator[bytes]) -> Entries:
 
 
 def events(
-    engine: Engine,
-    tombstones: RangeTombstones,
-    first: int,
-    last: int,
-    max_bytes: int,
-    compacted: int,
-    enough: int = ANY_COST,
+    engine: Engine, tombstones: RangeTombstones, first: int, last: int, cost_max: int, compacted: int
 ) -> list[Change]:
-    """The changes of revisions `first` to `last` inclusive: as many whole revisions as fit into `max_bytes`, and at
-    least one. Changes up to `compacted` have no previous value. A range tombstone is one change. A revision of several
-    changes that is larger than both `max_bytes` and REVISION_BYTES_MAX is also returned as one change: an unbounded
-    tombstone that starts at WHOLE_REVISION. `revision_changes` expands both.
-
-    The read also ends after the revision with which its cost (ROW_BYTES) reaches `enough`. That wastes no work, whereas
-    a revision that does not fit is read in part and then dropped.
-    """
+    """The changes of revisions `first` to `last` inclusive: whole revisions, up to the one with which their cost
+    (ROW_BYTES) reaches `cost_max`. Changes up to `compacted` have no previous value. A range tombstone is one change. A
+    revision of several changes that is larger than both `cost_max` and REVISION_BYTES_MAX ends the read, and is also
+    returned as one change: an unbounded tombstone that starts at WHOLE_REVISION. `revision_changes` expands both."""
     rows = engine.scan(row_keys.revision_key(first, 0), row_keys.revision_key(last + 1, 0))
-    return changes_in(engine, tombstones, rows, max_bytes, lambda revision, event: revision > compacted, enough)
+    return changes_in(engine, tombstones, rows, cost_max, lambda revision, event: revision > compacted)
 
 
 def changes_in(
     engine: Engine,
     tombstones: RangeTombstones,
     rows: Iterator[tuple[bytes, bytes]],
-    max_bytes: int,
+    cost_max: int,
     wants_prev: Callable[[int, bytes], bool],
-    enough: int,
 ) -> list[Change]:
     """The changes in these `r` rows, with the size limits that `events` describes. `wants_prev(revision, event)` says
     whether to load a change's previous value."""
     changes: list[Change] = []
     whole = 0  # how many of the changes so far belong to complete revisions
+    whole_size = 0  # their size
     size = 0
     current = -1
     cursor = HistoryCursor(engine)
@@ -274,9 +263,10 @@ def changes_in(
         if main != current:
             current = main
             whole = len(changes)
+            whole_size = size
             before = None
             puts = 0
-            if changes and (size + len(event) > max_bytes or size + ROW_BYTES * whole >= enough):
+            if changes and size + ROW_BYTES * whole >= cost_max:
                 return changes
         if sub == puts and not protobuf.is_deletion(event):
             puts += 1
@@ -286,11 +276,9 @@ def changes_in(
                 before = HistoricalState(engine, tombstones, main - 1)
             prev = before.get_with(cursor, protobuf.event_key(event)) or b""
         size += len(event) + len(prev)
-        if size > max_bytes and whole:
-            return changes[:whole]
-        if size > max(max_bytes, REVISION_BYTES_MAX) and changes:
-            # The first revision alone is too large: return a placeholder for it.
-            return [Change(main, RangeTombstone(main, 0, WHOLE_REVISION, None).event(), b"")]
+        if size - whole_size > max(cost_max, REVISION_BYTES_MAX) and len(changes) > whole:
+            placeholder = RangeTombstone(main, 0, WHOLE_REVISION, None)
+            return [*changes[:whole], Change(main, placeholder.event(), b"")]
         changes.append(Change(main, event, prev))
     return changes
 

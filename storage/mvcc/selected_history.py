@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from storage import protobuf, row_keys
 from storage.engine.base import Engine
-from storage.mvcc.history import ANY_COST, Change, changes_in
+from storage.mvcc.history import Change, changes_in
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, tombstone_of
 
 FIRST_ROWS = 64
@@ -32,7 +32,7 @@ STEP_ROWS = 200
 """The most rows that the search by key reads in one step."""
 ROW_BYTES: Final = 256
 """The number of bytes that cost as much to read as one row."""
-DROPPED_BYTES: Final = 16 << 10
+DROPPED_BYTES = 16 << 10
 """The bytes of other changes after which a step by revision ends, so that the search by key can use its credit."""
 SKIPPED_MAX = 4
 """The number of unneeded versions of a key after which the search seeks past the others."""
@@ -103,15 +103,15 @@ class SelectedHistory:
         ]
         self._exhausted_at = 0  # the revision up to which the step's rows have been consumed entirely
 
-    def step(self, max_bytes: int, enough: int = ANY_COST) -> list[Change]:
+    def step(self, cost_max: int) -> list[Change]:
         """The next selected changes, as storage.mvcc.history.events returns them, but possibly none. Advances `covered`
         by at least one revision."""
         self.overhead = 0
         self._exhausted_at = 0
         if self._unsearched:
             self._search()
-        rows = self._by_revision(min(max_bytes, DROPPED_BYTES)) if self._unsearched else self._by_key()
-        changes = changes_in(self._engine, self._tombstones, rows, max_bytes, self._wants_prev, enough)
+        rows = self._by_revision(min(cost_max, DROPPED_BYTES)) if self._unsearched else self._by_key()
+        changes = changes_in(self._engine, self._tombstones, rows, cost_max, self._wants_prev)
         # If the size limit has left rows unconsumed, only the revisions that were returned are covered.
         self.covered = self._exhausted_at or changes[-1].revision
         return changes

@@ -25,7 +25,7 @@ PREFIX = {"key": b"k", "range_end": b"l"}
 def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(catch_up, "SLICE_BYTES", 2 * ROW_BYTES)
     monkeypatch.setattr(catch_up, "NEAR_REVISIONS", 4)
-    monkeypatch.setattr("cluster.apply.watch_feed.READ_BYTES", 50)
+    monkeypatch.setattr("storage.mvcc.selected_history.DROPPED_BYTES", 50)
 
 
 class Import(Crowd):

@@ -26,7 +26,7 @@ from tests.support.sizes import scale_budget
 from tests.watch.crowd import GATEWAY, Crowd, Place
 
 LIMITS = {
-    "cluster.apply.watch_feed.READ_BYTES": (1, 100),
+    "storage.mvcc.selected_history.DROPPED_BYTES": (1, 100),
     "cluster.serving.budget.SMALL_BYTES": (100, 1000),
     "cluster.serving.intake.SLICE_RECORDS": (1, 3, 256),
     "cluster.serving.outbox.BUFFERED_BYTES": (0, 16 << 10),

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from cluster.apply import watch_feed
 from cluster.ipc.message_types import History, HistoryRequest, WatchAttach, WatchAttached
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -150,6 +149,29 @@ def test_a_replay_reads_each_value_about_once(size: int) -> None:
     assert read["bytes"] <= 1.15 * (200 + 190) * size
 
 
+def test_a_large_revision_after_a_small_one_is_read_once() -> None:
+    world = World()
+    put(world, keys(b"w", 100)[::-1], 3000)
+    start = world.keyspace.revision + 1
+    put(world, [b"w"])
+    world.delete(b"w0", b"w1")
+    assert cost(world, 101, start_revision=start, prev_kv=True)["bytes"] <= 1.15 * 100 * 3000
+
+
+def test_only_the_revision_that_is_too_large_becomes_a_placeholder(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("storage.mvcc.history.REVISION_BYTES_MAX", 10_000)
+    world = World()
+    put(world, keys(b"w", 5), 4000)
+    start = world.keyspace.revision + 1
+    put(world, [b"z"], 4000)
+    world.delete(b"w0000", b"w0002")
+    put(world, [b"z"])
+    world.delete(b"w", b"x")
+    changes = world.keyspace.history(start, start + 1, 10_000) + world.keyspace.history(start + 2, start + 3, 10_000)
+    assert [change.revision - start for change in changes] == [0, 1, 1, 2, 3]
+    assert [protobuf.is_range_tombstone(change.event) for change in changes] == [False] * 4 + [True]
+
+
 @pytest.mark.parametrize("start", [1, 4])
 def test_a_watcher_that_arrives_during_a_request_for_other_keys_misses_nothing(start: int) -> None:
     world = World()
@@ -226,13 +248,13 @@ def test_selected_history_equals_the_filtered_history(seed: int, monkeypatch: py
     monkeypatch.setattr(range_tombstones, "KEYS_MAX", 2)
     for name, value in ("FIRST_ROWS", 4), ("STEP_ROWS", 6), ("SKIPPED_MAX", 2), ("POSITIONS_MAX", 3):
         monkeypatch.setattr(selected_history, name, value)
-    monkeypatch.setattr(watch_feed, "READ_BYTES", 300)
+    monkeypatch.setattr(selected_history, "DROPPED_BYTES", 300)
     rng, world, reached = random.Random(seed), World(), Counter[str]()
     store, names, step = world.keyspace, [b"a", b"a\0", b"a\0\0", b"b", b"c", b"cc", b"d", b"e"], SelectedHistory.step
 
-    def counted_step(self: SelectedHistory, max_bytes: int, enough: int) -> list[Change]:
+    def counted_step(self: SelectedHistory, cost_max: int) -> list[Change]:
         last, searching = self.last, bool(self._unsearched)
-        changes = step(self, max_bytes, enough)
+        changes = step(self, cost_max)
         if self._unsearched:
             reached["by revision"] += 1
         elif searching:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply import watch_feed
 from cluster.ipc.message_types import History, HistoryRequest
 from cluster.serving import budget, intake, outbox
 from cluster.watch import catch_up, clients, response_rates
@@ -157,7 +156,6 @@ def test_catching_up_costs_changes_plus_matches(
 ) -> None:
     monkeypatch.setattr(SIZES, "event_ring", 1 << 20 if from_ring else 500)
     monkeypatch.setattr(catch_up, "SLICE_BYTES", 20 * ROW_BYTES)
-    monkeypatch.setattr(watch_feed, "READ_BYTES", 1000)
     crowd = Crowd()
     crowd.create(crowd.open(POLITE), key=b"polite")
     crowd.run()
@@ -185,7 +183,6 @@ def test_catching_up_costs_changes_plus_matches(
 
 def test_late_joiners_starve_no_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """Every turn another watcher starts at the first revision. A pass has 40 slices, and takes up to 55 turns."""
-    monkeypatch.setattr(watch_feed, "READ_BYTES", 1)
     monkeypatch.setattr(catch_up, "SLICE_BYTES", 10 * ROW_BYTES)
     crowd = Crowd()
     crowd.put_all(keys(400))
@@ -201,8 +198,7 @@ def test_late_joiners_starve_no_one(monkeypatch: pytest.MonkeyPatch) -> None:
     assert crowd.asked_history <= 200
 
 
-def test_slice_of_history_is_bounded_in_changes(crowd: Crowd, polite: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch_feed, "READ_BYTES", 200)
+def test_slice_of_history_is_bounded_in_changes(crowd: Crowd, polite: Watch) -> None:
     crowd.put_all(keys(100))
     crowd.put_all(keys(100))
     crowd.feed.handle(HistoryRequest(crowd.watchd._session.id, 1, 102, 21 * ROW_BYTES), 1)

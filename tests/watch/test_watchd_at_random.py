@@ -76,7 +76,7 @@ def test_every_watcher_gets_every_change_once_whatever_happens(seed: int, monkey
     monkeypatch.setattr(storage.mvcc.history, "STEP_ROWS", 2)
     if seed % 2:  # few changes stay in the ring, and their history takes many slices
         monkeypatch.setattr(SIZES, "event_ring", 100)
-        monkeypatch.setattr("cluster.apply.watch_feed.READ_BYTES", 50)
+        monkeypatch.setattr("storage.mvcc.selected_history.DROPPED_BYTES", 50)
         monkeypatch.setattr("cluster.watch.catch_up.SLICE_BYTES", 30 * 512)
         monkeypatch.setattr("storage.mvcc.selected_history.FIRST_ROWS", 3)
     rng = random.Random(seed)
