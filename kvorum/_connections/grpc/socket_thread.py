@@ -51,6 +51,7 @@ class _Loop(asyncio.SelectorEventLoop):
             for task in tasks:
                 task.cancel()
             self.run_until_complete(asyncio.wait(tasks))
+        self.run_until_complete(asyncio.sleep(0))  # a transport closes its socket only in the turn after its abort()
         super().close()
 
 

@@ -11,6 +11,7 @@ import os
 import select
 import threading
 from contextlib import closing
+from socket import create_server
 
 import pytest
 from h2.errors import ErrorCodes
@@ -532,6 +533,22 @@ def test_a_closed_or_forgotten_socket_ends_its_thread_and_its_connection(peer, i
         del socket
     thread.join(HANG_SECONDS)
     assert (thread.is_alive(), peer.links[0].closed.wait(HANG_SECONDS)) == (False, True)
+
+
+def test_a_socket_that_is_closed_in_the_tls_handshake_ends_its_connection_without_the_collector():
+    with create_server(("127.0.0.1", 0)) as frozen:
+        frozen.settimeout(HANG_SECONDS)
+        url = ClientUrl(f"https://127.0.0.1:{frozen.getsockname()[1]}", OPTIONS)
+        with closing(GrpcSocket(url)) as socket, frozen.accept()[0] as accepted:
+            accepted.settimeout(HANG_SECONDS)
+            assert accepted.recv(1)
+            gc.disable()
+            try:
+                socket.close()
+                while accepted.recv(1 << 16):  # raises TimeoutError if the connection stays open
+                    pass
+            finally:
+                gc.enable()
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
