@@ -40,7 +40,7 @@ const CLIENTS = {
         try {
           for await (const [response] of on(watcher, "data")) yield response.events;
         } finally {
-          await watcher.cancel();
+          void watcher.cancel(); // kvorum's client does not wait for the server either
         }
       },
       close: () => client.close(),
