@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
 import random
 import resource
 import time
@@ -16,7 +14,16 @@ from typing import NamedTuple
 from kvorum import etcd_pb2 as pb
 from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.order import in_turn
-from ops.bench.systems import BOTH, KVORUM, STEP_SECONDS_MAX, Cluster, Member, cpu_seconds, created, run_command
+from ops.bench.systems import (
+    BOTH,
+    KVORUM,
+    STEP_SECONDS_MAX,
+    Cluster,
+    Member,
+    cpu_seconds_with_ended_children,
+    created,
+    run_command,
+)
 from tests import etcd_build
 
 ROUNDS = 3
@@ -111,18 +118,10 @@ def _round(system: str, size: Size, under: Path) -> dict[str, float]:
 def _server_seconds(cluster: Cluster, work: Callable[[], object]) -> float:
     """Includes the processes that end meanwhile, such as the one that exports a snapshot."""
     cluster.wait_quiet()
-    before = _cpu_seconds_with_ended_children(cluster.pids())
+    before = cpu_seconds_with_ended_children(cluster.pids())
     work()
     cluster.wait_quiet()
-    return _cpu_seconds_with_ended_children(cluster.pids()) - before
-
-
-def _cpu_seconds_with_ended_children(pids: list[int]) -> float:
-    ticks = 0
-    for pid in pids:
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]))
-    return cpu_seconds(pids) + ticks / os.sysconf("SC_CLK_TCK")
+    return cpu_seconds_with_ended_children(cluster.pids()) - before
 
 
 def _replay(member: Member, size: Size) -> None:

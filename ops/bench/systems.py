@@ -373,6 +373,15 @@ def cpu_seconds(pids: list[int]) -> float:
     return total
 
 
+def cpu_seconds_with_ended_children(pids: list[int]) -> float:
+    """Like cpu_seconds(), plus the time of their children that have ended, such as the export of a snapshot."""
+    ticks = 0
+    for pid in pids:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]))
+    return cpu_seconds(pids) + ticks / _TICK
+
+
 def main_thread_seconds(pid: int) -> float:
     """The CPU time that the first thread of a process has used so far."""
     return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9

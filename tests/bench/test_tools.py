@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import string
 from collections.abc import Iterator
+from itertools import takewhile
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import click
+import pytest
 
 from kvorum import recipes
 from kvorum.ctl.console import app
 from kvorum.ctl.console.context import Console
 from kvorum.ctl.main import cli
+from ops.bench.tools import programs
 from ops.bench.tools.cases import CASES, WITHOUT_SIZE
-from ops.bench.tools.kinds import Command, Page, Recipe
+from ops.bench.tools.kinds import Command, Page, Recipe, with_members
+from ops.bench.tools.programs import Usage
 from ops.bench.tools.recipes import RECIPES
 from ops.bench.tools.scene import Scene
 
@@ -45,4 +51,23 @@ def test_cases_have_their_own_titles_and_name_what_a_scene_has() -> None:
     assert len({case.title for case in CASES}) == len(CASES)
     texts = [text for case in CASES for text in vars(case).values() if isinstance(text, str)]
     names = {name for text in texts for _, name, _, _ in string.Formatter().parse(text) if name}
-    assert names - set(dir(Scene)) == {"before", "endpoint"}  # these are set by __init__
+    assert names - set(dir(Scene)) == {"before", "endpoint", "keys"}  # these are set by __init__
+
+
+def test_a_program_must_print_its_result(tmp_path: Path) -> None:
+    with programs.started(["/bin/echo", "Nothing to do"], tmp_path / "output") as program:
+        assert program.finish(text="Nothing").memory_mb > 0
+        with pytest.raises(RuntimeError, match="has not printed 'Copied'"):
+            program.finish(text="Copied")
+
+
+def test_a_case_that_should_write_fails_if_the_revision_stays() -> None:
+    scene: Any = SimpleNamespace(wait_quiet=lambda: None, pids=list, revision=5)
+    assert with_members(scene, lambda: Usage(1, 2)) == Usage(1, 2)
+    with pytest.raises(RuntimeError, match="changed no key"):
+        with_members(scene, lambda: Usage(1, 2), writes=True)
+
+
+def test_the_compaction_comes_before_the_writes_that_only_kvorum_gets() -> None:
+    earlier = takewhile(lambda case: case.name != "compaction", CASES)
+    assert all(isinstance(case, Command) and not case.writes for case in earlier)

@@ -65,11 +65,12 @@ def tables(cases: Sequence[Case], sizes: Sequence[int], under: Path) -> list[Tab
     )
     memory = "The tool's resident memory, without the member's."
     growth = (f"{sizes[0]:,} keys", f"{sizes[-1]:,} keys", "")
+    pairs = "Each tool with its own server. `make-mirror` copies a tenth of the keys."
     beside = ("etcd's tool", "`kvorumctl`", "")
     found = [
         Table("CPU time", method, rows(usual, "cpu_seconds", "s", GROWTH_GOAL), growth),
         Table("peak memory", memory, rows(usual, "memory_mb", "MB", GROWTH_GOAL), growth),
-        Table(f"CPU time, {growth[1]}", "Each tool with its own server.", rows(etcd, "cpu_seconds", "s"), beside),
+        Table(f"CPU time, {growth[1]}", pairs, rows(etcd, "cpu_seconds", "s"), beside),
         Table(f"peak memory, {growth[1]}", "", rows(etcd, "memory_mb", "MB"), beside),
     ]
     return [table for table in found if table.rows]

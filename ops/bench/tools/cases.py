@@ -1,6 +1,6 @@
 """The table of cases. tests/bench/test_tools.py checks that it has each command, page and recipe.
 
-The cases of a scene share its store, and run in this order. Those that read the whole store come first, while both
+The cases of a scene share its store, and run in this order. Those that walk the whole store come first, while both
 systems have the same data.
 """
 
@@ -16,33 +16,34 @@ CASES: list[Case] = [
     Command("snapshot rotate", "{path}"),
     Command("endpoint hashkv", etcd="etcdctl"),
     Command("defrag", etcd="etcdctl"),
-    Command("get", "--prefix data/", "etcdctl"),
-    Command("get -w json", "--prefix data/", "etcdctl"),
-    Command("get -w fields", "--prefix data/", "etcdctl"),
+    Command("get", "--prefix data/", "etcdctl", prints="data/{last}"),
+    Command("get -w json", "--prefix data/", "etcdctl", prints='"count":{keys}'),
+    Command("get -w fields", "--prefix data/", "etcdctl", prints="data/{last}"),
     Command("watch", "--prefix data/ --rev=1", "etcdctl", needs="{end}", until=printed("{end}")),
     Command("make-mirror", "--prefix=data/9 {empty}", "etcdctl", until=mirrored),
-    Command("ls", "data/"),
+    Command("ls", "data/", prints="data/{last}"),
     Command("du", "data/"),
     Command("grep", "{last}"),
-    Command("export", "data/"),
-    Command("export --format=yaml", "data/"),
-    Command("history", "--prefix=data/ --limit=0"),
-    Command("diff", "--prefix=data/ --from={before}"),
+    Command("export", "data/", prints="{last}"),
+    Command("export --format=yaml", "data/", prints="{last}"),
+    Command("history", "--prefix=data/ --limit=0", prints="PUT"),
+    Command("diff", "--prefix=data/ --from={before}", prints="data/{last}"),
+    Command("compaction", "--physical {revision}", "etcdctl"),
     Command("backup run", "{path}", until=archived),
     Command("backup list", "{archive}"),
     Command("backup verify", "{archive}"),
-    Command("undo", "--prefix=data/ --to-revision={changed} --yes"),
-    Command("copy", "--prefix data/ {unused} --yes"),
-    Command("move", "--prefix {fresh} {unused} --yes"),
-    Command("import", "{json} --prefix={unused} --yes"),
-    Command("import", "{yaml} --prefix={unused} --yes", variant=" of YAML"),
-    Command("del", "--prefix {fresh}", "etcdctl"),
-    Command("put", "copied", "etcdctl", input="{document_file}"),
-    Command("txn", etcd="etcdctl", input="{transaction_file}"),
-    Command("edit", "{document}"),
+    Command("undo", "--prefix=data/ --to-revision={changed} --yes", writes=True),
+    Command("copy", "--prefix data/ {unused} --yes", writes=True),
+    Command("move", "--prefix {fresh} {unused} --yes", writes=True),
+    Command("import", "{json} --prefix={unused} --yes", writes=True),
+    Command("import", "{yaml} --prefix={unused} --yes", writes=True, variant=" of YAML"),
+    Command("del", "--prefix {fresh}", "etcdctl", prints="{keys}"),
+    Command("put", "copied", "etcdctl", input="{document_file}", writes=True),
+    Command("txn", etcd="etcdctl", input="{transaction_file}", prints="SUCCESS"),
+    Command("edit", "{document}", writes=True),
     Command("lease list", etcd="etcdctl", needs="{leases}"),
     Command("lease timetolive", "--keys {lease}", "etcdctl"),
-    Command("lease revoke", "{lease}", "etcdctl"),
+    Command("lease revoke", "{lease}", "etcdctl", writes=True),
     Command("lock", "{used_lock} true", "etcdctl"),
     Command("elect", "{used_lock} elected", "etcdctl", until=printed("elected")),
     Command("user list", etcd="etcdctl", needs="{users}"),
@@ -71,7 +72,6 @@ CASES: list[Case] = [
     Recipe("View", "keys"),
     *(Recipe(name, "hundredth") for name in ("Lock", "Election", "Barrier", "DoubleBarrier", "Service")),
     *(Recipe(name, "hundredth") for name in ("Counter", "Update")),
-    Command("compaction", "--physical {revision}", "etcdctl"),
 ]
 
 WITHOUT_SIZE = {

@@ -13,7 +13,7 @@ from pathlib import Path
 from urllib.parse import urlencode, urljoin, urlsplit
 
 from ops.bench.backup import peak_mb
-from ops.bench.systems import cpu_seconds, descendants
+from ops.bench.systems import cpu_seconds, cpu_seconds_with_ended_children, descendants
 from ops.bench.tools import programs
 from ops.bench.tools.programs import Program, Usage
 from ops.bench.tools.scene import Scene
@@ -23,13 +23,17 @@ REFRESH_SECONDS = 1.0
 Until = Callable[[Scene, Program], bool]
 
 
-def with_members(scene: Scene, measure: Callable[[], Usage]) -> Usage:
-    """Add the CPU time that the members use meanwhile."""
+def with_members(scene: Scene, measure: Callable[[], Usage], *, writes: bool = False) -> Usage:
+    """Add the CPU time that the members use meanwhile. With `writes`, fail if no key has changed."""
     scene.wait_quiet()
+    revision = scene.revision
     pids = scene.pids()
-    before = cpu_seconds(pids)
+    before = cpu_seconds_with_ended_children(pids)
     usage = measure()
-    return usage._replace(cpu_seconds=usage.cpu_seconds + cpu_seconds(pids) - before)
+    members = cpu_seconds_with_ended_children(pids) - before
+    if writes and scene.revision == revision:
+        raise RuntimeError("the case has changed no key")
+    return usage._replace(cpu_seconds=usage.cpu_seconds + members)
 
 
 @dataclass(frozen=True)
@@ -47,6 +51,10 @@ class Command:
     input: str = "/dev/null"
     until: Until | None = None
     """For a command that runs until it is interrupted: whether it has done its work."""
+    prints: str = ""
+    """A text that must be near the end of the output."""
+    writes: bool = False
+    """Whether it must change keys. A command that finds nothing to do succeeds too."""
     variant: str = ""
 
     @property
@@ -62,11 +70,11 @@ class Command:
         def run() -> Usage:
             with programs.started([*tool, *words], scene.path, input) as program:
                 if (until := self.until) is None:
-                    return program.finish()
+                    return program.finish(text=self.prints.format_map(scene))
                 program.wait_until(lambda: until(scene, program))
                 return program.interrupt()
 
-        return with_members(scene, run)
+        return with_members(scene, run, writes=self.writes)
 
 
 def printed(text: str) -> Until:
@@ -136,7 +144,7 @@ class Page:
                     _submit(url, page)
                 return Usage(cpu_seconds([pid]) - before, peak_mb(pid))
 
-            return with_members(scene, visit)
+            return with_members(scene, visit, writes=self.submits)
 
 
 def _complete(url: str, form: bytes | None = None) -> str:
@@ -149,6 +157,8 @@ def _complete(url: str, form: bytes | None = None) -> str:
             page: str = response.read().decode()
             url = response.url
         form = None
+        if problem := re.search(r'class="notice \w+" role="alert">(.+)', page):  # such as a plan that has stopped
+            raise RuntimeError(f"{url} says: {problem[1]}")
         if following := re.search(r'id="following"[^>]* href="([^"]+)">', page):
             url = urljoin(url, html.unescape(following[1]))
         elif "Reading…" in page or "<progress " in page:

@@ -51,9 +51,12 @@ class Program:
         os.killpg(self.process.pid, signal.SIGINT)
         return self.finish(_INTERRUPTED)
 
-    def finish(self, codes: tuple[int, ...] = (0,)) -> Usage:
+    def finish(self, codes: tuple[int, ...] = (0,), text: str = "") -> Usage:
+        """Wait for the end. The program must exit with one of the codes, and must have printed the text."""
         if self.process.wait(SECONDS_MAX) not in codes:
             raise self._failure(f"exited with {self.process.returncode}")
+        if not self.has_printed(text):
+            raise self._failure(f"has not printed {text!r}")
         return Usage(*map(float, self.output.with_suffix(".usage").read_text().split()))
 
     def _failure(self, what: str) -> RuntimeError:

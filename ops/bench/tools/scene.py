@@ -26,6 +26,7 @@ from ops.bench.tools import programs
 from tests import etcd_build
 
 VALUE_BYTES, LEASE_SECONDS, IN_FLIGHT = 200, 3600, 4
+KVORUMCTL = str(Path(sys.executable).with_name("kvorumctl"))
 
 
 class Scene:
@@ -80,7 +81,7 @@ class Scene:
         """The words that run kvorumctl, or else the program of etcd with this name."""
         if name == "etcdutl":
             return [etcd_build.program("etcdutl")]
-        program = [etcd_build.program("etcdctl")] if name else [sys.executable, "-m", "kvorum.ctl.main"]
+        program = [etcd_build.program("etcdctl")] if name else [KVORUMCTL]
         return [*program, f"--endpoints={endpoint or self.endpoint}", "--command-timeout=120s"]
 
     def __getitem__(self, name: str) -> object:
