@@ -103,6 +103,9 @@ class Raft(ReadIndexes):
             MessageType.OFFER: self._on_offer,
             MessageType.REPORT: self._on_report,
             MessageType.READ_BOUND: self._on_read_bound,
+            MessageType.UNCONFIRMED_BOUND: self._on_unconfirmed_bound,
+            MessageType.CONFIRM_TERM: self._on_confirm_term,
+            MessageType.CONFIRM_TERM_REPLY: self._on_confirm_term_reply,
         }
         self._reset(self.term)
 
@@ -396,8 +399,7 @@ class Raft(ReadIndexes):
             self._open_round(self._leading)
             self._leading.replicate()
         elif self._reads.waiting:
-            request = self._reads.forward(self._ticks + self.config.election_ticks)
-            self._send(Message(MessageType.READ_INDEX, self.leader, self.id, self.term, context=request))
+            self._forward_reads(self._ticks + self.config.election_ticks)
         out = self._out
         self._out = Ready()
         self.writes.prepare(self.term, self.vote, out)
@@ -426,6 +428,7 @@ class Raft(ReadIndexes):
         self._offer = 0
         self._heartbeat_elapsed = 0
         self._leading = None
+        self._asks_voters = True
         self._out.failed_reads += self._reads.drop(self.id)
 
     def _become_leader(self) -> None:
@@ -660,7 +663,7 @@ class Raft(ReadIndexes):
     def _may_commit_alone(self, follower: int) -> bool:
         """Whether `follower` and the leader together are a majority, so that the follower may commit the entries that
         both have on disk, without waiting for the leader's commit index (offers.py)."""
-        return self._confirms_alone(follower)
+        return self.voters.enough_others == 1 and follower in self.voters
 
     def _durable_at_majority(self, leading: Leadership) -> int:
         return leading.durable_at_majority()

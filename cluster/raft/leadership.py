@@ -90,6 +90,8 @@ class Leadership:
         """The index of the newest entry that may change the configuration.
         No other change is allowed until it is committed."""
         self.offers = Offers()
+        self.round_seconds = math.inf
+        """The round trip to the nearest majority, which a round of reads takes. Infinite while it is unknown."""
         # The round and the last index at each recent periodic heartbeat, the newest first.
         self._heartbeats: deque[tuple[int, int]] = deque(maxlen=config.election_ticks)
         self._progress: dict[int, Progress] = {}
@@ -179,6 +181,8 @@ class Leadership:
     def set_distances(self, distances: Mapping[int, float]) -> None:
         for peer, progress in self._peers:
             progress.distance = distances.get(peer, math.inf)
+        voters = sorted([progress.distance for peer, progress in self._peers if peer in self._voters])
+        self.round_seconds = max(voters[: self._voters.enough_others], default=0.0)
 
     # Proposals
 

@@ -84,6 +84,13 @@ class MessageType(IntEnum):
     READ_BOUND = 18
     """An early response to the READ_INDEX request `context`: the follower may use `index` as the read index as soon as
     it has committed that entry itself (offers.py). The regular READ_INDEX_REPLY follows."""
+    UNCONFIRMED_BOUND = 19
+    """A READ_BOUND that the follower may use only once enough voters have confirmed the term (read_indexes.py).
+    `hint` is the fingerprint of the leader's voters."""
+    CONFIRM_TERM = 20
+    """Asks a voter whether it is still in `term`. `context` is the number of the sender's READ_INDEX request."""
+    CONFIRM_TERM_REPLY = 21
+    """Confirms the term for the request `context`. A voter that cannot do so does not respond."""
 
 
 class DropReason(StrEnum):
@@ -205,6 +212,9 @@ _LAYOUTS: Final[dict[int, _Layout]] = {
         _Layout(MessageType.OFFER, _INDEX),
         _Layout(MessageType.REPORT, _INDEX | _CONTEXT),
         _Layout(MessageType.READ_BOUND, _INDEX | _CONTEXT),
+        _Layout(MessageType.UNCONFIRMED_BOUND, _INDEX | _HINT | _CONTEXT),
+        _Layout(MessageType.CONFIRM_TERM, _CONTEXT),
+        _Layout(MessageType.CONFIRM_TERM_REPLY, _CONTEXT),
     ]
 }
 _REASONS: Final[list[DropReason | None]] = [None, *DropReason]

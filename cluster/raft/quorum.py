@@ -6,7 +6,8 @@ count votes here, so that the rules for joint configurations are in one place. P
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import hashlib
+from collections.abc import Collection, Iterator, Mapping
 from enum import Enum
 
 
@@ -23,7 +24,7 @@ class Voters:
     The voters are then the members of both sets.
     """
 
-    __slots__ = ("_all", "_majority", "_outgoing", "incoming", "joint")
+    __slots__ = ("_all", "_fingerprint", "_majority", "_outgoing", "incoming", "joint")
 
     def __init__(self, ids: tuple[int, ...], outgoing: tuple[int, ...] = ()) -> None:
         self.incoming = tuple(sorted(set(ids)))
@@ -32,6 +33,7 @@ class Voters:
         self._outgoing = Voters(outgoing) if outgoing else None
         self.joint = bool(outgoing)
         self._all = tuple(sorted({*ids, *outgoing})) if outgoing else self.incoming
+        self._fingerprint = 0
 
     def __iter__(self) -> Iterator[int]:
         """Iterate over the voters in ascending order."""
@@ -48,6 +50,22 @@ class Voters:
         """How many other voters are certainly a majority together with any one voter. In a joint configuration, all
         others are counted as needed."""
         return len(self._all) - 1 if self.joint else len(self._all) // 2
+
+    @property
+    def fingerprint(self) -> int:
+        """A hash of 56 bits, by which two members tell whether they count the same voters."""
+        if not self._fingerprint:
+            outgoing = () if self._outgoing is None else self._outgoing.incoming
+            ids = b"".join([id.to_bytes(8) for id in (*self.incoming, 0, *outgoing)])
+            self._fingerprint = int.from_bytes(hashlib.blake2b(ids, digest_size=7).digest())
+        return self._fingerprint
+
+    def is_majority(self, members: Collection[int]) -> bool:
+        """Whether the voters among `members` are a majority."""
+        count = 0
+        for id in self.incoming:
+            count += id in members
+        return count >= self._majority and (self._outgoing is None or self._outgoing.is_majority(members))
 
     def quorum_value(self, values: dict[int, int]) -> int:
         """The highest value that a majority has reached. A voter without a value has 0. Other members don't count."""

@@ -4,20 +4,37 @@ A leader confirms its leadership for a batch of reads with one *round* of heartb
 may also *offer* a follower to commit entries by itself (offers.py). While the leader has not committed them too, the
 offer is *open*, and a read may have to wait for the highest offered index, which is the read's *bound*.
 
+A follower's read needs the leader's bound, and a majority that was in the leader's term after the read arrived
+(docs/internals/consensus.md has the argument). The follower asks for both at once:
+
+    follower ─┬─ READ_INDEX ───▶ leader ─┬─ the two are a majority ──▶ READ_INDEX_REPLY, or READ_BOUND
+              │                          └─ else ─┬──────────────────▶ UNCONFIRMED_BOUND ──┐
+              │                                   └─ a round ────────▶ READ_INDEX_REPLY    ├─▶ the follower counts
+              └─ CONFIRM_TERM ─▶ other voters ───────────────────────▶ CONFIRM_TERM_REPLY ─┘
+
+The first result ends the read, so the round covers for voters that the follower cannot reach.
+
 `ReadIndexes` is the base class of `Raft` (core.py). Pure.
 """
 
 from __future__ import annotations
 
 import random
+from collections.abc import Collection
+from typing import Final
 
 from cluster.raft.config import Config
 from cluster.raft.elections import Elections
 from cluster.raft.leadership import Leadership
 from cluster.raft.log import Log
 from cluster.raft.message import Message, MessageType
-from cluster.raft.reads import Reads
+from cluster.raft.quorum import Voters
+from cluster.raft.reads import Forwarded, Reads
 from storage.log.entry import HardState
+
+SLOW_ROUND_SECONDS: Final = 0.001
+"""How long a leader's round must take for followers to ask the voters themselves. Below that, the further messages cost
+more time than they save."""
 
 
 class ReadIndexes(Elections):
@@ -28,6 +45,7 @@ class ReadIndexes(Elections):
         self._leading: Leadership | None = None
         self._reads = Reads(rng.getrandbits(63))
         self._checked_round = 0  # the round that a majority had confirmed at the last quorum check
+        self._asks_voters = True  # False while the leader sends no unconfirmed bounds
 
     @property
     def read_round(self) -> int:
@@ -100,32 +118,69 @@ class ReadIndexes(Elections):
     def _on_read_index(self, m: Message) -> None:
         """Handle another member's request for a read index.
 
-        If the sender and this leader are a majority, the request itself confirms the leadership. The leader then
-        responds at once, or sends the bound in advance if an offer is open. A request that is not finished by this
-        waits for the next round. It is rejected if this member does not lead, or has too many reads.
+        The request itself confirms the term. If the sender and this leader are a majority, the leader responds at once,
+        or sends the bound in advance if an offer is open. Otherwise it sends the bound for the sender to confirm. A
+        request that is not finished by this waits for the next round. It is rejected if this member does not lead, or
+        has too many reads.
         """
         leading = self._leading
-        if leading and self._confirms_alone(m.sender) and self._committed_in_term():
+        if leading and self._committed_in_term():
             bound = self.read_bound
-            if bound == self.log.committed:
-                self._send(
-                    Message(MessageType.READ_INDEX_REPLY, m.sender, self.id, self.term, bound, context=m.context)
-                )
+            if not self._confirms_alone(m.sender):
+                if leading.round_seconds >= SLOW_ROUND_SECONDS:
+                    self._send_unconfirmed_bound(m, bound)
+            elif bound == self.log.committed:
+                self._send_bound(MessageType.READ_INDEX_REPLY, m, bound)
                 return
-            if leading.offers.has_reported(m.sender):  # the round is then needed only if the disks stall
-                self._send(Message(MessageType.READ_BOUND, m.sender, self.id, self.term, bound, context=m.context))
+            elif leading.offers.has_reported(m.sender):  # the round is then needed only if the disks stall
+                self._send_bound(MessageType.READ_BOUND, m, bound)
         if not leading or not self._reads.add(m.sender, m.context):
             self._reject_read(m)
 
+    def _send_bound(self, type: MessageType, request: Message, bound: int) -> None:
+        self._send(Message(type, request.sender, self.id, self.term, bound, context=request.context))
+
+    def _send_unconfirmed_bound(self, request: Message, bound: int) -> None:
+        m = Message(MessageType.UNCONFIRMED_BOUND, request.sender, self.id, self.term, bound, context=request.context)
+        m.hint = self.voters.fingerprint
+        self._send(m)
+
     def _confirms_alone(self, follower: int) -> bool:
-        """Whether the leader and `follower` together are a majority. The follower's request for a read index then
-        confirms the leadership, without a round of heartbeats."""
-        return self.voters.enough_others == 1 and follower in self.voters
+        """Whether the leader and `follower` together are a majority, so that its reads need no other voter."""
+        return self._is_majority(self.voters, (self.leader, follower))
+
+    def _is_majority(self, voters: Voters, members: Collection[int]) -> bool:
+        """Whether `members` suffice to confirm the term for a follower's read."""
+        return voters.is_majority(members)
 
     def _reject_read(self, m: Message) -> None:
         self._send(Message(MessageType.READ_INDEX_REPLY, m.sender, self.id, self.term, context=m.context, reject=True))
 
+    # At a follower
+
+    def _forward_reads(self, deadline: int) -> None:
+        """Ask the leader for a read index for all waiting reads, and the other voters to confirm the term.
+        The reads fail at the tick `deadline`."""
+        request = self._reads.forward(deadline)
+        self._send(Message(MessageType.READ_INDEX, self.leader, self.id, self.term, context=request))
+        if self._asks_voters and not self._confirms_alone(self.id):
+            for voter in self.voters:
+                if voter != self.id and voter != self.leader:
+                    self._send(Message(MessageType.CONFIRM_TERM, voter, self.id, self.term, context=request))
+
+    def _on_confirm_term(self, m: Message) -> None:
+        """Confirm that this member is still in the sender's term. It must have heard from that term's leader, whose
+        heartbeats would reveal that it runs on an old copy of its data."""
+        if self.leader:
+            self._send(Message(MessageType.CONFIRM_TERM_REPLY, m.sender, self.id, self.term, context=m.context))
+
+    def _on_confirm_term_reply(self, m: Message) -> None:
+        self._reads.add_confirmer(m.context, m.sender)
+        self._complete_bounded_reads()
+
     def _on_read_index_reply(self, m: Message) -> None:
+        if self._reads.lacks_bound(m.context):
+            self._asks_voters = False
         contexts = self._reads.complete(m.context)
         if m.reject:
             self._out.failed_reads += contexts
@@ -133,8 +188,25 @@ class ReadIndexes(Elections):
             self._out.reads += [(context, m.index) for context in contexts]
 
     def _on_read_bound(self, m: Message) -> None:
-        self._reads.set_bound(m.context, m.index)
+        self._reads.set_bound(m.context, m.index, None)
         self._complete_bounded_reads()
 
+    def _on_unconfirmed_bound(self, m: Message) -> None:
+        if m.sender == self.leader and self._has_voters_of(m):
+            self._asks_voters = True
+            self._reads.set_bound(m.context, m.index, self.voters)
+            self._complete_bounded_reads()
+
+    def _has_voters_of(self, bound: Message) -> bool:
+        """Whether this member has the voters that the leader had when it sent `bound`. Only their majority counts."""
+        return bound.hint == self.voters.fingerprint
+
     def _complete_bounded_reads(self) -> None:
-        self._out.reads += self._reads.complete_up_to(self.log.committed)
+        if self._reads.has_bounds:
+            self._out.reads += self._reads.complete_up_to(self.log.committed, self._is_confirmed)
+
+    def _is_confirmed(self, request: Forwarded) -> bool:
+        """Whether a majority has confirmed the term for `request`. The leader has done so by sending the bound, and
+        this member by sending the request."""
+        voters = request.voters
+        return voters is None or self._is_majority(voters, [self.leader, self.id, *request.confirmers])

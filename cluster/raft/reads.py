@@ -16,10 +16,8 @@ leader has committed it too.
 
 There are no lease-based reads, which trust a clock: a process that was paused would return stale data.
 
-A follower sends its leader one request for all reads that wait. **The request also confirms the leader**, like a
-heartbeat response: its sender was in the leader's term when it sent the request, after the reads had arrived. So if
-there are three voters, the leader and the sender are a majority, and the leader responds at once. For a learner, or
-with more voters, it opens a round.
+A follower sends its leader one request for all reads that wait. It ends with the leader's read index, or earlier, once
+the follower has committed the leader's bound and a majority has confirmed the term for this request (read_indexes.py).
 
 The number of a request must be new, even across restarts: the response to a request from before a crash holds an index
 from before the read. So the numbers start at a random value of 63 bits.
@@ -31,7 +29,10 @@ failure. Pure.
 from __future__ import annotations
 
 from collections import deque
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from cluster.raft.quorum import Voters
 
 READS_MAX = 4096
 """The limit on pending reads, each of which can cover many client requests. Further reads fail at once."""
@@ -50,11 +51,18 @@ class Round(NamedTuple):
     reads: list[Read]
 
 
-class Forwarded(NamedTuple):
+class Forwarded:
     """A follower's pending request to the leader, for the reads in `contexts`. It fails at the tick `deadline`."""
 
-    deadline: int
-    contexts: list[int]
+    def __init__(self, deadline: int, contexts: list[int]) -> None:
+        self.deadline: Final = deadline
+        self.contexts: Final = contexts
+        self.bound = 0
+        """The bound that the leader has sent for this request; 0 until then."""
+        self.voters: Voters | None = None
+        """The voters of which a majority must confirm the term for the bound; None if the leader has counted one."""
+        self.confirmers: list[int] = []
+        """The other voters that have confirmed the term for this request."""
 
 
 class Reads:
@@ -65,7 +73,7 @@ class Reads:
         self._waiting: list[Read] = []
         self._rounds: deque[Round] = deque()
         self._forwarded: dict[int, Forwarded] = {}
-        self._bounds: dict[int, int] = {}  # by request to the leader
+        self._bounded: dict[int, Forwarded] = {}  # those of them that have a bound
         self._request = request
         self._count = 0
         self.round = 0
@@ -79,6 +87,10 @@ class Reads:
     @property
     def has_rounds(self) -> bool:
         return bool(self._rounds)
+
+    @property
+    def has_bounds(self) -> bool:
+        return bool(self._bounded)
 
     def add(self, sender: int, context: int) -> bool:
         """Queue a read of member `sender` for the leader's next round, or for a follower's next request to the leader.
@@ -132,15 +144,31 @@ class Reads:
         """The numbers of the requests that await the leader's response."""
         return list(self._forwarded)
 
-    def set_bound(self, request: int, bound: int) -> None:
-        """Record the bound that the leader has sent for a pending request. `complete_up_to` ends the request once that
-        index is committed."""
-        if request in self._forwarded:
-            self._bounds[request] = bound
+    def lacks_bound(self, request: int) -> bool:
+        """Whether `request` is pending, and the leader has sent no bound for it."""
+        return request in self._forwarded and request not in self._bounded
 
-    def complete_up_to(self, committed: int) -> list[tuple[int, int]]:
-        """Remove the requests whose bound is committed. Returns their contexts, each with that bound."""
-        covered = [(request, bound) for request, bound in self._bounds.items() if bound <= committed]
+    def set_bound(self, request: int, bound: int, voters: Voters | None) -> None:
+        """Record the bound that the leader has sent for a pending request, and the voters that have yet to confirm."""
+        forwarded = self._forwarded.get(request)
+        if forwarded is not None:
+            forwarded.bound = bound
+            forwarded.voters = voters
+            self._bounded[request] = forwarded
+
+    def add_confirmer(self, request: int, voter: int) -> None:
+        """Record that `voter` has confirmed the term for a pending request."""
+        forwarded = self._forwarded.get(request)
+        if forwarded is not None and voter not in forwarded.confirmers:
+            forwarded.confirmers.append(voter)
+
+    def complete_up_to(self, committed: int, is_confirmed: Callable[[Forwarded], bool]) -> list[tuple[int, int]]:
+        """Remove the requests whose bound is committed and confirmed. Returns their contexts, each with that bound."""
+        covered = [
+            (request, forwarded.bound)
+            for request, forwarded in self._bounded.items()
+            if forwarded.bound <= committed and is_confirmed(forwarded)
+        ]
         return [(context, bound) for request, bound in covered for context in self.complete(request)]
 
     def complete(self, request: int) -> list[int]:
@@ -148,7 +176,7 @@ class Reads:
         forwarded = self._forwarded.pop(request, None)
         if forwarded is None:
             return []
-        self._bounds.pop(request, None)
+        self._bounded.pop(request, None)
         self._count -= len(forwarded.contexts)
         return forwarded.contexts
 
@@ -172,6 +200,6 @@ class Reads:
         self._waiting = []
         self._rounds.clear()
         self._forwarded.clear()
-        self._bounds.clear()
+        self._bounded.clear()
         self._count = 0
         return dropped

@@ -433,8 +433,10 @@ def describe(m: Message) -> str:
             return f"{name} {m.context} refused: {m.reason}"
         case MessageType.COMMITTED:
             return f"{name} {m.index}@{m.log_term}"
-        case MessageType.READ_INDEX:
+        case MessageType.READ_INDEX | MessageType.CONFIRM_TERM | MessageType.CONFIRM_TERM_REPLY:
             return f"{name} context={m.context}"
+        case MessageType.UNCONFIRMED_BOUND:
+            return f"{name} context={m.context} index={m.index}"
         case MessageType.READ_INDEX_REPLY:
             return f"{name} context={m.context} {'refused' if m.reject else f'index={m.index}'}"
         case _:

@@ -52,6 +52,8 @@ def messages(draw: st.DrawFn) -> Message:
         return Message(*head, context=draw(numbers), force=draw(st.booleans()))
     if type is M.OFFER:
         return Message(*head, index=draw(numbers))
+    if type is M.UNCONFIRMED_BOUND:
+        return Message(*head, index=draw(numbers), hint=draw(numbers), context=draw(words))
     if type in (M.REPORT, M.READ_BOUND):
         return Message(*head, index=draw(numbers), context=draw(words))
     if type is M.COMMITTED:
@@ -64,7 +66,7 @@ def messages(draw: st.DrawFn) -> Message:
         return Message(*head, context=draw(words), reason=draw(st.sampled_from(DropReason)))
     if type is M.READ_INDEX_REPLY:
         return Message(*head, context=draw(words), index=draw(numbers), reject=draw(st.booleans()))
-    if type is M.READ_INDEX:
+    if type in (M.READ_INDEX, M.CONFIRM_TERM, M.CONFIRM_TERM_REPLY):
         return Message(*head, context=draw(words))
     assert type is M.TIMEOUT_NOW
     return Message(*head)

@@ -1,15 +1,11 @@
 """Spin searches every state of offers.pml, and finds a violation if any one condition is removed."""
 
-import re
-import shutil
-import subprocess
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
+from tests.raft import spin
 from tests.raft import wrong_offers as wrong
-from tests.skips import program
 
 pytestmark = pytest.mark.soak
 
@@ -42,27 +38,13 @@ NEEDS = {
 }
 
 
-def search(directory, limits, *switches):
-    shutil.copy(Path(__file__).with_name("offers.pml"), directory)
-    definitions = [f"-D{name.upper()}={value}" for name, value in limits._asdict().items()]
-    for command in (
-        [program("spin"), *definitions, *switches, "-a", "offers.pml"],
-        ["cc", "-O1", "-w", "-DSAFETY", "-DNOREDUCE", "-DMEMLIM=4000", "-o", "pan", "pan.c"],
-    ):
-        subprocess.run(command, cwd=directory, check=True)
-    return subprocess.run(["./pan", "-n"], cwd=directory, check=True, capture_output=True, text=True).stdout
-
-
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("model", MODELS)
 def test_no_state_breaks_a_promise(model, tmp_path):
-    report = search(tmp_path, MODELS[model])
-    assert "errors: 0" in report
-    assert not re.search("not completed|too small|MEMLIM", report)
+    spin.assert_holds(spin.search(tmp_path, "offers.pml", MODELS[model]))
 
 
 @pytest.mark.parametrize("mutant", wrong.ALL)
 def test_each_condition_is_needed(mutant, tmp_path):
-    report = search(tmp_path, MODELS[NEEDS.get(mutant, "one term")], f"-D{mutant.__name__}")
-    assert "assertion violated" in report
-    assert "invalid array index" not in report
+    limits = MODELS[NEEDS.get(mutant, "one term")]
+    spin.assert_violated(spin.search(tmp_path, "offers.pml", limits, f"-D{mutant.__name__}"))

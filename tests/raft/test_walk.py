@@ -10,6 +10,7 @@ from cluster.raft.core import Append, Raft
 from cluster.raft.leadership import Leadership
 from cluster.raft.message import Message
 from tests.raft import wrong_memberships as wrong
+from tests.raft import wrong_reads
 from tests.raft.script import Runner, ScriptError
 from tests.raft.walk import Walk
 
@@ -30,6 +31,19 @@ def test_random_walks_break_no_promise(chunk: int) -> None:
             walk.finish()
         except AssertionError as failure:
             raise AssertionError(f"Walk({seed}), {STEPS} steps: {failure}") from failure
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("nodes", "learners"), [(4, 1), (5, 0), (6, 1), (7, 0)])
+def test_random_walks_with_many_reads_break_no_promise(nodes: int, learners: int) -> None:
+    """In these clusters, a member needs further voters for its reads."""
+    for seed in range(100):
+        walk = Walk(seed, nodes=nodes, learners=learners, read=30, part=4)
+        try:
+            walk.walk(STEPS)
+            walk.finish()
+        except AssertionError as failure:
+            raise AssertionError(f"seed {seed}: {failure}") from failure
 
 
 def test_random_walks_reach_elections_commits_and_reads() -> None:
@@ -139,6 +153,8 @@ STALE_LEADERS = {"nodes": 5, "learners": 0, "read": 12, "part": 4, "crash": 1, "
         (wrong.CutsItsLogTooEarly, {}),
         (wrong.TakesOldSnapshots, {}),
         (wrong.ForgetsWhatFollowsASnapshot, {"change": 0, "snapshot": 10}),
+        (wrong_reads.NeedsNoConfirmation, STALE_LEADERS),
+        (wrong_reads.NamesABoundBeforeItsFirstCommit, STALE_LEADERS),
     ],
 )
 def test_random_walks_find_a_known_bug(mutant: type[Raft], habits: dict[str, float]) -> None:

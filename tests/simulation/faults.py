@@ -74,6 +74,7 @@ class Faults:
             "skew": self._skew,
             "cut_clients": self._cut_clients,
             "stale_leader": self._stale_leader,
+            "stale_minority": self._stale_minority,
             "depose": self._depose,
             "transfer": self._transfer,
             "late_replies": self._late_replies,
@@ -234,7 +235,11 @@ class Faults:
         ]
         return self.nodes[max(leaders)[1]] if leaders else self._pick()
 
-    def _stale_leader(self) -> None:
+    def _stale_minority(self) -> None:
+        """The same as `_stale_leader`, but one follower stays with the leader. Only plans that name it have it."""
+        self._stale_leader(self._pick().id)
+
+    def _stale_leader(self, *followers: int) -> None:
         """Cut off a leader with a slow clock. It takes a long time until it steps down."""
         node = self._leader()
         node.raft.tick_us = TICK * self.world.rng.choice((3, 10))
@@ -243,7 +248,7 @@ class Faults:
             node.raft.tick_us = TICK
 
         self._for_a_while(2 * SECOND, 6 * SECOND, right)
-        self._block(self._between([node.id]))
+        self._block(self._between([node.id, *followers]))
 
     def _depose(self) -> None:
         """Cut off the leader just long enough for the election of another one. Its log may have uncommitted entries."""

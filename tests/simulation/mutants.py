@@ -19,7 +19,7 @@ from cluster.replica.loop.raftd import Raftd
 from cluster.watch.watchd import Watchd
 from kvorum.core.watch_channel import WatchChannel
 from storage.keyspace import Keyspace
-from tests.raft import wrong_memberships
+from tests.raft import wrong_memberships, wrong_reads
 from tests.simulation import (
     wrong_broadcasts,
     wrong_cores,
@@ -57,6 +57,14 @@ def _cut_off_leaders(plan: Plan) -> None:
     plan.fault_plan = FaultPlan(2 * SECOND, {"stale_leader": 3, "depose": 1}, at_election=0.0)
     plan.habits.clients, plan.habits.roam = 8, 0.0
     plan.habits.weights |= {"get": 20, "group": 10}
+
+
+def _cut_off_minorities(plan: Plan) -> None:
+    """The same with five distant voters, of which one still follows the old leader."""
+    _cut_off_leaders(plan)
+    plan.members, plan.spares = 5, 0
+    plan.usual_conditions.delay_min, plan.usual_conditions.delay_max = MILLISECOND, 5 * MILLISECOND
+    plan.fault_plan = FaultPlan(3 * SECOND, {"stale_minority": 1}, at_election=0.0)
 
 
 def _slow_network(plan: Plan) -> None:
@@ -349,6 +357,8 @@ MUTANTS = [
     _of(wrong_memberships.CountsByTheOldConfiguration, Check.COMMIT_ON_A_QUORUM, _changing_members),
     _of(wrong_memberships.ChangesAtAppend, Check.COMMIT_ON_A_QUORUM, _changing_members),
     _of(wrong_memberships.LetsLearnersVote, Check.COMMIT_ON_A_QUORUM, _changing_members, first=1),
+    _of(wrong_reads.NeedsNoConfirmation, Check.FRESH_READ, _cut_off_minorities),
+    _of(wrong_reads.TakesOldConfirmations, Check.FRESH_READ, _cut_off_minorities),
     _of(wrong_shells.FeedsAnySession, Check.ENTRIES_IN_ORDER, _restarting_processes, first=16),
     _of(wrong_shells.TakesEveryAnswerToItsAttach, Check.ENTRIES_IN_ORDER, _restarting_processes, first=15),
     _of(wrong_shells.AnswersBeforeTheCommit, Check.RISING_HEADER),

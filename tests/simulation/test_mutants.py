@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.raft import wrong_memberships
+from tests.raft import wrong_memberships, wrong_reads
 from tests.simulation import (
     wrong_broadcasts,
     wrong_cores,
@@ -82,6 +82,7 @@ def test_the_list_names_only_mutants_that_exist() -> None:
         wrong_cores,
         wrong_leases,
         wrong_memberships,
+        wrong_reads,
         wrong_sessions,
         wrong_shells,
         wrong_stores,

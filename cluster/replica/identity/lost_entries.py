@@ -42,17 +42,20 @@ class LostEntries:
     def attached(self, applied: int) -> None:
         self._overwritten.applied = applied
 
-    def screen(self, m: Message) -> Message:
+    def screen(self, m: Message) -> Message | None:
         """Look for signs of lost entries in `m`, and return the message that the core may get in its place.
 
         That is a mere `sign_of_life` if `m` assumes entries that the log lacks, or contradicts committed ones. It is
-        `m` without its commit index if that covers entries not yet compared with the leader's. Otherwise it is `m`. `m`
+        `m` without its commit index if that covers entries not yet compared with the leader's. It is None for a
+        request to confirm the term during a suspicion: an old copy may also have lost a vote. Otherwise it is `m`. `m`
         must be valid, except that its commit index can be beyond the log.
         """
         core = self._core
         # After an append has contradicted a committed entry, appends and read indexes are kept from the core.
         if m.term >= core.term and self._overwritten.withholds(m):
             return sign_of_life(m)
+        if m.type is MessageType.CONFIRM_TERM and self._assumed and m.term == self._term:
+            return None
         is_append = m.type is MessageType.APPEND
         if m.term < core.term or not (is_append or m.type is MessageType.HEARTBEAT or m.type is MessageType.COMMIT):
             return m

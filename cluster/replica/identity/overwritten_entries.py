@@ -18,10 +18,14 @@ hide the difference. Pure.
 
 from __future__ import annotations
 
+from typing import Final
+
 from cluster.datadir.files import REFUSED
 from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
 from cluster.replica.identity.refusals import LogLost
+
+_READ_INDEXES: Final = (MessageType.READ_INDEX_REPLY, MessageType.READ_BOUND, MessageType.UNCONFIRMED_BOUND)
 
 
 class OverwrittenEntries:
@@ -52,7 +56,7 @@ class OverwrittenEntries:
             self._has_new_heartbeat = True
             if m.commit >= self._index:
                 self._index = 0
-        return m.type in (MessageType.READ_INDEX_REPLY, MessageType.READ_BOUND) and m.sender == self._core.leader
+        return m.type in _READ_INDEXES and m.sender == self._core.leader
 
     def _other_term(self, m: Message) -> int:
         """The index of the last committed entry that the append `m` covers, if its term in `m` contradicts this

@@ -89,6 +89,9 @@ class MemberLink:
         self.received = 0
         """The bytes received from the member since the last tick."""
         self.has_ponged = False
+        self.is_recent = False
+        """Whether the member's last timed PING showed 0.9.0 or later. An end of the dialled connection clears it,
+        because the member may come back with an earlier release."""
         self._has_used_return = False  # the member has sent on the connection that this one has dialled
         self._dialled_sent = False  # a send on the dialled connection has succeeded since the last tick
         self._dialled_failed = False  # a send on it has failed since the last tick
@@ -230,6 +233,8 @@ class MemberLink:
         if connections.has_lost_messages:
             must_resend = self.send(self._ping(protocol.RECONNECTED), b"", express=False)
             connections.has_lost_messages = not must_resend
+        if must_resend:
+            self.has_ponged = False  # so the member soon gets a PING, which shows it this member's release
         return must_resend
 
     def _choose_carrier(self, now: float) -> None:
@@ -308,6 +313,8 @@ class MemberLink:
         if self._was_suspect:
             self._on_stuck(now)
         self.connections.lost()
+        if has_ended:
+            self.is_recent = False
         has_lost_carrier = has_ended and not self._uses_return
         if has_lost_carrier:
             self._on_carrier_lost()

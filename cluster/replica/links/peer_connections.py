@@ -36,6 +36,7 @@ EXPRESS_TYPES: Final = frozenset(
         MessageType.READ_INDEX,
         MessageType.READ_INDEX_REPLY,
         MessageType.READ_BOUND,
+        MessageType.UNCONFIRMED_BOUND,
         MessageType.REPORT,
     }
 )

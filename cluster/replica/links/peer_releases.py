@@ -1,7 +1,7 @@
 """Logs each peer whose release is too old for a rolling upgrade to this one, with the step to take.
 
-Nothing else depends on a peer's release. The feature level keeps the log and the store readable for every member
-(cluster/apply/proposer/features.py), so an old peer costs at most availability, and the step remains possible.
+The feature level keeps the log and the store readable for every member (cluster/apply/proposer/features.py), so an old
+peer costs at most availability, and the step remains possible.
 
 The PINGs with which a peer measures the round trip show its release roughly:
 

@@ -327,8 +327,9 @@ class RaftLink:
         """Send the PINGs that measure the round trips and read the peers' clocks.
 
         All peers are pinged every PING_SECONDS, and when this machine's wall clock steps: after a suspension, the
-        readings of their clocks are outdated. A peer is also pinged at every tick if it sends messages but has never
-        answered a ping, or if its link needs a response to leave the return path (`MemberLink.awaits_empty_return`).
+        readings of their clocks are outdated. A peer is also pinged at every tick if it sends messages but has not
+        answered a ping since it connected, or if its link needs a response to leave the return path
+        (`MemberLink.awaits_empty_return`).
         """
         now = time.monotonic()
         own = _own_offset()
@@ -384,6 +385,7 @@ class RaftLink:
         if ping.number & protocol.PROBE:
             other.on_probe(identity, ping.number)
         elif not ping.number & protocol.ASKS_INTRODUCTION:
+            other.is_recent = bool(ping.number & protocol.RECENT_RELEASE)
             self._releases.on_timed_ping(ping, other.route.address)
         if ping.number & protocol.OFFERS_RETURN and identity:
             has_responded = other.respond_to_probe(identity, ping)
@@ -448,9 +450,17 @@ class RaftLink:
         for message in messages:
             if message.type is peer.MessageType.PROPOSE:
                 self._forward(message)
-            else:
+            elif self._is_understood(message):
                 head, body = peer.encode(message)
                 self._send(message.to, RAFT_WITH_SESSIONS, head, body, message.type in EXPRESS_TYPES)
+
+    def _is_understood(self, message: peer.Message) -> bool:
+        """Whether the receiver knows the message's type. A member of 0.8.0 would log the two that only speed up reads
+        as malformed."""
+        if message.type is not peer.MessageType.CONFIRM_TERM and message.type is not peer.MessageType.UNCONFIRMED_BOUND:
+            return True
+        other = self._peers.get(message.to)
+        return other is not None and other.is_recent
 
     def _forward(self, proposal: peer.Message) -> None:
         """Send a proposal to the leader, unless it was already sent on the present connection."""

@@ -68,16 +68,25 @@ def test_an_applied_entry_counts_as_committed():
         repeat(follower, STOP_TICKS, append(1, 1, Entry(3, 2, 0, b"")), heartbeat(0))
 
 
-def test_false_contradictions_delay_reads_until_the_next_heartbeat(follower):
+@pytest.mark.parametrize("type", [MessageType.READ_INDEX_REPLY, MessageType.READ_BOUND, MessageType.UNCONFIRMED_BOUND])
+def test_false_contradictions_delay_reads_until_the_next_heartbeat(follower, type):
     follower.turn(heartbeat(0))
     screened = LostEntries(follower.core)
-    read_index = Message(MessageType.READ_INDEX_REPLY, 1, 2, 3, index=1, context=5)
+    read_index = Message(type, 1, 2, 3, index=1, context=5)
     for _ in range(STOP_TICKS):
         screened.screen(append(1, 3))
         assert screened.screen(read_index) is not read_index
         screened.screen(heartbeat(1))
         screened.tick()
         assert screened.screen(read_index) is read_index
+
+
+def test_it_confirms_the_term_only_after_a_heartbeat_that_fits_its_log(follower):
+    request = Message(MessageType.CONFIRM_TERM, 1, 3, 3, context=5)
+    follower.turn(request, heartbeat(9), request)
+    assert follower.sent_to_peers(MessageType.CONFIRM_TERM_REPLY) == []
+    follower.turn(heartbeat(1), request)
+    assert [reply.context for reply in follower.sent_to_peers(MessageType.CONFIRM_TERM_REPLY)] == [5]
 
 
 def test_a_new_term_brings_the_entries(follower):

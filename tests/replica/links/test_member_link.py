@@ -483,6 +483,20 @@ def test_both_members_learn_that_a_connection_was_replaced(world: World, connect
     world.until(lambda: _has_reconnected(stayer) and _has_reconnected(mover))
 
 
+def test_a_member_shows_its_release_again_on_a_new_connection(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Until it does, the other one does not ask it to confirm reads."""
+    monkeypatch.setattr("cluster.replica.links.raft_link.PING_SECONDS", 3600)
+    stayer = world.start(STAYER, {MOVER: MOVER})
+    mover = world.start(MOVER, {STAYER: STAYER})
+    world.confirm(stayer, mover)
+    there, back = stayer.link._peers[MOVER], mover.link._peers[STAYER]
+    world.until(lambda: there.is_recent and back.is_recent and there.has_ponged and back.has_ponged)
+    stayer.inputs.clear()
+    mover.link._sockets.poller.disconnect(mover.link._listener, back._probed_on[protocol.OFFERS_RETURN])
+    world.until(lambda: _has_reconnected(stayer))
+    world.until(lambda: there.is_recent)
+
+
 def test_a_probe_on_a_new_connection_stands_for_the_notice_of_an_earlier_release(world: World) -> None:
     stayer, mover = world.start(STAYER, {MOVER: MOVER}), world.start(MOVER, {STAYER: STAYER})
     world.confirm(stayer, mover)

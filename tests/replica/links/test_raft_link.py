@@ -11,9 +11,11 @@ import pytest
 
 from cluster.ipc.message_types import FromOutsider, PeerLost
 from cluster.ipc.peer_messages import Members
-from cluster.ipc.peer_protocol import PONG, RECENT_RELEASE, SNAPSHOT_NEEDED, WANTS_CLOCKS
+from cluster.ipc.peer_protocol import PING, PONG, RECENT_RELEASE, SNAPSHOT_NEEDED, WANTS_CLOCKS
 from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.sighting import Sighting
+from cluster.raft.message import Message, MessageType
+from cluster.replica.links.member_link import MemberLink
 from cluster.replica.links.peer_codec import Ping, encode_pong
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import Configuration, encode
@@ -57,6 +59,24 @@ def test_a_pong_sets_the_clock_that_apply_reads(port: Port, ahead: int) -> None:
     body = struct.pack("<qq", wall, wall) if ahead else b""
     assert port.deliver(PONG, PEER, body=body, number=sent | WANTS_CLOCKS | RECENT_RELEASE) == []
     assert SharedClock(port.config.run_dir).now() - time.time() == pytest.approx(ahead, abs=60)
+
+
+def test_only_a_recent_release_is_sent_the_messages_that_speed_up_reads(
+    port: Port, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def sent() -> int:
+        heads: list[bytes] = []
+        types = (MessageType.READ_INDEX, MessageType.CONFIRM_TERM, MessageType.UNCONFIRMED_BOUND)
+        with monkeypatch.context() as patch:
+            patch.setattr(MemberLink, "send", lambda link, head, body, express: heads.append(head))
+            port.link.send([Message(type, PEER, port.config.member_id, 1) for type in types])
+        return len(heads)
+
+    assert sent() == 1
+    port.deliver(PING, PEER, number=9 | WANTS_CLOCKS | RECENT_RELEASE)
+    assert sent() == 3
+    port.deliver(PING, PEER, number=9 | WANTS_CLOCKS)  # it has gone back to 0.8.0
+    assert sent() == 1
 
 
 def test_a_snapshot_notice_without_sources_is_dropped(port: Port) -> None:
