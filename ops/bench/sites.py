@@ -40,9 +40,14 @@ class Load(NamedTuple):
     windows: int = 1
 
 
+FOLLOWER_GETS = (
+    Load(Workload("get", 1, "get at a follower"), [FOLLOWER], 1.15),
+    Load(Workload("get", 16, "get at a follower, 16 callers"), [FOLLOWER], 1.15),
+)
+"""Their goals hold for any number of members."""
 LOADS = (
     Load(Workload("get", 16, "get at the leader, 16 callers"), [LEADER], 1.25),
-    Load(Workload("get", 16, "get at a follower, 16 callers"), [FOLLOWER], 1.25),
+    *FOLLOWER_GETS,
     Load(Workload("put", 1, "put at a follower"), [FOLLOWER], 1.25),
     Load(Workload("txn", 1, "transaction at a follower"), [FOLLOWER], 1.25),
     Load(Workload("event", 1, "put at the leader until its event at a follower"), [LEADER, FOLLOWER], 0.8),
@@ -56,10 +61,11 @@ RARE_GETS = Workload("get", 1, "rare gets at a leader with a near majority", pau
 def run(options: Options) -> list[Table]:
     if options.quick:
         return [_table(3, SITES_MS, options.directory)]
-    return [_table(count, round_trip_ms, options.directory) for round_trip_ms in PLANS for count in (3, 5)]
+    tables = [_table(count, round_trip_ms, options.directory) for round_trip_ms in PLANS for count in (3, 5)]
+    return [*tables, _table(7, SITES_MS, options.directory, only_follower_gets=True)]
 
 
-def _table(count: int, round_trip_ms: int, under: Path) -> Table:
+def _table(count: int, round_trip_ms: int, under: Path, *, only_follower_gets: bool = False) -> Table:
     name = f"{count} members, round trips of {round_trip_ms} ms"
     print(name, flush=True)
     plan = PLANS[round_trip_ms]
@@ -74,15 +80,18 @@ def _table(count: int, round_trip_ms: int, under: Path) -> Table:
             loads.fill(plan, cluster)
             clusters.append(cluster)
         time.sleep(SETTLE_SECONDS)
-        for number, load in enumerate(LOADS):
+        for number, load in enumerate(FOLLOWER_GETS if only_follower_gets else LOADS):
             workload = replace(load.workload, pause_seconds=round_trip_ms / 2000)
             timed = replace(plan, window_seconds=load.windows * plan.window_seconds)
             medians = {each.system: _median_ms(timed, workload, each, load.roles) for each in in_turn(clusters, number)}
             etcd, kvorum = (medians[system] / round_trip_ms for system in BOTH)
             if min(etcd, kvorum) < 0.5:
                 raise RuntimeError(f"{workload.title}: the delay is not in effect")
-            goal = Goal(load.goal, absolute=True) if has_goals else None
+            has_goal = has_goals or (round_trip_ms == SITES_MS and load in FOLLOWER_GETS)
+            goal = Goal(load.goal, absolute=True) if has_goal else None
             rows.append(Row(workload.title, "", [etcd], [kvorum], goal=goal))
+        if only_follower_gets:
+            return Table(name, "", rows)
         relays.close()
         for cluster in clusters:
             relays.enter_context(_near_majority(cluster, round_trip_ms))
