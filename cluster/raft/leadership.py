@@ -50,6 +50,13 @@ DISTANCE_STEP = 0.01
 moves toward the measured one at each heartbeat. It is small, so that a queue that has just formed, or a late tick,
 hardly changes the estimate."""
 
+SLOW_ROUND_SECONDS = 0.001
+"""The round trip to a majority from which a round counts as slow. Below it, the messages with which followers confirm
+their own reads cost more time than they save."""
+SLOWED_ROUND_SECONDS = 0.01
+"""The same limit after rounds have been fast in this term. It is higher, because a busy CPU slows them down too, and
+further messages would add to its load."""
+
 
 class TransferRefused(ValueError):
     """The error for a leadership transfer that is impossible: this member is not the leader, or the target
@@ -90,8 +97,9 @@ class Leadership:
         """The index of the newest entry that may change the configuration.
         No other change is allowed until it is committed."""
         self.offers = Offers()
-        self.round_seconds = math.inf
-        """The round trip to the nearest majority, which a round of reads takes. Infinite while it is unknown."""
+        self.has_slow_rounds = True
+        """Whether the nearest majority is so far away that followers gain from confirming their reads themselves."""
+        self._slow_round_seconds = SLOW_ROUND_SECONDS
         # The round and the last index at each recent periodic heartbeat, the newest first.
         self._heartbeats: deque[tuple[int, int]] = deque(maxlen=config.election_ticks)
         self._progress: dict[int, Progress] = {}
@@ -182,7 +190,10 @@ class Leadership:
         for peer, progress in self._peers:
             progress.distance = distances.get(peer, math.inf)
         voters = sorted([progress.distance for peer, progress in self._peers if peer in self._voters])
-        self.round_seconds = max(voters[: self._voters.enough_others], default=0.0)
+        round_seconds = max(voters[: self._voters.enough_others], default=0.0)
+        self.has_slow_rounds = round_seconds >= self._slow_round_seconds
+        if not self.has_slow_rounds:
+            self._slow_round_seconds = SLOWED_ROUND_SECONDS
 
     # Proposals
 

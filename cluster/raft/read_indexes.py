@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Collection
-from typing import Final
 
 from cluster.raft.config import Config
 from cluster.raft.elections import Elections
@@ -31,10 +30,6 @@ from cluster.raft.message import Message, MessageType
 from cluster.raft.quorum import Voters
 from cluster.raft.reads import Forwarded, Reads
 from storage.log.entry import HardState
-
-SLOW_ROUND_SECONDS: Final = 0.001
-"""How long a leader's round must take for followers to ask the voters themselves. Below that, the further messages cost
-more time than they save."""
 
 
 class ReadIndexes(Elections):
@@ -127,7 +122,7 @@ class ReadIndexes(Elections):
         if leading and self._committed_in_term():
             bound = self.read_bound
             if not self._confirms_alone(m.sender):
-                if leading.round_seconds >= SLOW_ROUND_SECONDS:
+                if leading.has_slow_rounds:
                     self._send_unconfirmed_bound(m, bound)
             elif bound == self.log.committed:
                 self._send_bound(MessageType.READ_INDEX_REPLY, m, bound)

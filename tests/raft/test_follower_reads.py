@@ -65,6 +65,7 @@ def test_voters_are_asked_only_while_the_round_of_the_leader_is_slow():
     cluster[1].set_distances({2: 0.04, 3: 0.0002, 4: 0.0002, 5: 0.04})
     assert round_trips(cluster, 2, 1) == 2
     cluster.trace.clear()
+    cluster[1].set_distances({2: 0.04, 3: 0.005, 4: 0.005, 5: 0.04})  # the members are busy
     assert round_trips(cluster, 2, 2) == 2
     assert sent(cluster, "ConfirmTerm") == sent(cluster, "UnconfirmedBound") == 0
     cluster[1].set_distances({2: 0.04, 3: 0.0002, 4: 0.04, 5: 0.04})
