@@ -29,7 +29,7 @@ too. That is cheap except for proposals, and the carrier takes each of those onl
 
 When the member's peer URLs change, a confirmed dialled connection stays until the member has answered at a new one
 (peer_scout.py). Otherwise, updating all URLs before the restarts would end the quorum that could take them back. Once
-that connection has ended, this link does not dial the old URL again: another machine may have it by then, or it may
+that connection has ended, this link sends nothing to the old URL: another machine may have it by then, or it may
 lack TLS. A restarted member begins with the URLs in its store, which can be the old ones until it learns of the update.
 
 The return path is used only if the member's URL and all of this member's peer ports agree in their use of TLS. It could

@@ -248,14 +248,18 @@ def test_an_added_url_leaves_the_connection_alone(world):
     assert stayer.link._peers[MOVER].connections is connections
 
 
-def test_a_former_url_is_not_dialled_again(world):
-    relay, stayer, _ = linked_by_one_relay(world)
+def test_a_former_url_is_not_used_again(world):
+    """The socket's thread dials 5 ms after a loss. If the member is paused then, that one connection opens."""
+    relay, stayer, mover = linked_by_one_relay(world)
     stayer.link.connect({MOVER: world.url(NOWHERE)}, {})
     accepted = relay.accepted
+    stayer.inputs.clear()
     relay.reset()
     world.until(lambda: any(isinstance(item, PeerLost) for item in stayer.inputs))
-    world.run(50)
-    assert relay.accepted == accepted
+    world.run(50, lambda: stayer.link.send_request(MOVER, 1, b"secret"))
+    assert b"secret" not in relay.seen
+    assert relay.accepted <= accepted + 1
+    world.until(lambda: mover.link.connections() == 0)
 
 
 def test_new_urls_of_all_members_fit_into_the_poller(world):
