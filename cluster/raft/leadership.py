@@ -54,8 +54,8 @@ SLOW_ROUND_SECONDS = 0.001
 """The round trip to a majority from which a round counts as slow. Below it, the messages with which followers confirm
 their own reads cost more time than they save."""
 SLOWED_ROUND_SECONDS = 0.01
-"""The same limit after rounds have been fast in this term. It is higher, because a busy CPU slows them down too, and
-further messages would add to its load."""
+"""The same limit after rounds have been fast with this leader and these voters. It is higher, because a busy CPU slows
+them down too, and further messages would add to its load."""
 
 
 class TransferRefused(ValueError):
@@ -241,6 +241,8 @@ class Leadership:
     def switch_configuration(self, voters: Voters, members: Sequence[int]) -> None:
         """Replicate to `members`, and count majorities among `voters`."""
         leaving = [(peer, progress) for peer, progress in self._peers if peer not in members]
+        if voters.fingerprint != self._voters.fingerprint:
+            self._slow_round_seconds = SLOW_ROUND_SECONDS
         self._voters = voters
         self._set_members(members)
         self._send_last_append(leaving)

@@ -72,6 +72,17 @@ def test_voters_are_asked_only_while_the_round_of_the_leader_is_slow():
     assert [round_trips(cluster, 2, context) for context in (3, 4)] == [2, 1]
 
 
+def test_the_fast_rounds_of_a_founder_do_not_count_once_the_cluster_has_grown():
+    cluster = led_by_1(5, learners=4)
+    distances = dict.fromkeys((2, 3, 4, 5), 0.005)
+    for id in distances:
+        cluster[1].set_distances(distances)
+        cluster[1].change([Change(ChangeKind.VOTER, id)])
+        cluster.stabilize()
+    cluster[1].set_distances(distances)
+    assert round_trips(cluster, 2) == 1
+
+
 def test_a_duplicate_confirmation_counts_once():
     cluster = led_by_1(7)
     cluster[2].read_index(READ)
