@@ -10,7 +10,8 @@ links to enough *electors* to make a majority of all voters.
 
 Pre-votes and priorities decide which candidate wins, but not whether one does. The candidates' logs count as equal,
 because a leader sends each entry to all of its followers at once. A link counts as working unless one of its ends
-reports otherwise. tests/simulation/test_can_stop.py compares these rules with what happens. Pure.
+reports otherwise. A stop is also refused if a leader could stay in office without being able to commit.
+tests/simulation/test_can_stop.py compares these rules with what happens. Pure.
 """
 
 from __future__ import annotations
@@ -74,9 +75,12 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
     unfit = [one for one in others if _unfit_reason(survey, one) and one not in trusted]
     electors = [one for one in others if one not in unfit]
     count = f"the quorum is {_quorum(survey)} of {len(voters)} voters, and {len(electors)} would remain"
-    if _can_elect(survey, electors):
-        return Verdict(Answer.YES, f"{member.name} can stop: {count}.{_unchecked(electors)}")
     reasons = [f"{one.name} {_unfit_reason(survey, one)}" for one in unfit] + _link_reasons(survey, electors)
+    if _can_elect(survey, electors):
+        if stuck := _stuck_leader(survey, member, electors, unfit):
+            risk = f"{count}, but {stuck.name} could lead without being able to commit"
+            return Verdict(Answer.NO, f"{member.name} cannot stop: {'; '.join([risk, *reasons])}.")
+        return Verdict(Answer.YES, f"{member.name} can stop: {count}.{_unchecked(electors)}")
     # No leader could be elected. But stopping a member that is already down changes nothing.
     if member.status is None:
         # It was not reached, but may be running if the cluster serves, or if another node responded at its address.
@@ -89,6 +93,21 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
     if len(electors) >= _quorum(survey):
         count += ", but they could not elect a leader"
     return Verdict(Answer.NO, f"{member.name} cannot stop: {'; '.join([count, *reasons])}.")
+
+
+def _stuck_leader(survey: Survey, member: Seen, electors: list[Seen], unfit: list[Seen]) -> Seen | None:
+    """An elector that may lead after `member` has stopped, and stay the leader although it reaches too few electors.
+
+    A voter whose disk hangs still answers heartbeats. So it keeps such a leader in office, and a better candidate is
+    never elected. A leader that stops can hand over to any of its followers.
+    """
+    hanging = [one for one in unfit if one.status is not None and not one.metrics.get("kvorum_raft_can_lead", 1)]
+    for one in electors:
+        if survey.leader is one or (survey.leader is member and not is_cut(one, member)):
+            reached = sum(not is_cut(one, other) for other in electors)
+            if reached < _quorum(survey) <= reached + sum(not is_cut(one, other) for other in hanging):
+                return one
+    return None
 
 
 def spare_voters(survey: Survey) -> int:

@@ -150,3 +150,14 @@ def test_the_failure_tolerance_is_that_of_the_worst_case(size):
 
 def test_the_failure_tolerance_of_a_large_cluster_needs_no_search():
     assert spare_voters(linked(39)) == 19
+
+
+@pytest.mark.parametrize(("cut", "answer"), [({1: [3], 3: [1]}, Answer.NO), ({}, Answer.YES)])
+def test_a_leader_does_not_stop_if_a_hanging_disk_could_keep_a_useless_successor_in_office(cut, answer):
+    """n1 would reach only n5 and n2, which answers heartbeats but stores nothing."""
+
+    def member(id):
+        others = [other for other in range(1, 6) if other != id]
+        return seen(id, metrics=links(others, cut.get(id, [])) | {"kvorum_raft_can_lead": int(id != 2)}, leader=4)
+
+    assert can_stop(Survey(1, [member(id) for id in range(1, 6)]), 4).answer is answer
