@@ -335,13 +335,15 @@ class Applyd:
             accept = self._reception.accept_frame
             self._intake.add(connection, share, frames, lambda part: accept(ClientFrame(identity, part)))
 
-    def report_full_disk(self) -> None:
+    def report_full_disk(self) -> bool:
         """Tell the callers that wait for space to be freed what the disk lacks. Call it when a full disk has stopped
-        the store, before the process ends."""
+        the store, before the process ends. Returns whether there were any."""
+        has_callers = self.space.defragmenter.has_callers or self.space.sweeper.has_callers
         shortage = self.space.defragmenter.shortage()
         self.space.defragmenter.abandon(shortage)
         self.space.sweeper.fail_physical(shortage)
         self._calls.outbox.flush()
+        return has_callers
 
     @property
     def idle(self) -> bool:

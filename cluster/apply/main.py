@@ -61,6 +61,8 @@ from storage.store_state import UnknownFormat
 if TYPE_CHECKING:
     from cluster.audit import AuditFile
 
+LAST_RESPONSE_SECONDS = 0.2
+"""The time in which a client can read its last response. libzmq drops what is unread when the connection closes."""
 CHECK_MS = 500
 """How often the store is checked for errors from its background work or from an export, and monitoring is updated."""
 
@@ -277,7 +279,8 @@ def _serve(
         raise
     except OSError as error:
         if exit_for(error) == Exit.NO_SPACE:
-            applyd.report_full_disk()
+            if applyd.report_full_disk():
+                time.sleep(LAST_RESPONSE_SECONDS)
             link.close_to_clients()  # RocksDB delays the exit, and calls that were sent meanwhile would be lost
         raise
     if audit_file is not None:

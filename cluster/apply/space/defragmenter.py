@@ -137,6 +137,10 @@ class Defragmenter:
             return f"{cause}, although {available} bytes are free now: check the member's disk for quotas and inodes"
         return f"{cause}: {remedy(self._sufficient_bytes - available)}"
 
+    @property
+    def has_callers(self) -> bool:
+        return bool(self._running or self._waiting)
+
     def abandon(self, shortage: str) -> None:
         """Fail all callers, because a full disk has stopped the store and the process is about to end."""
         self._refuse([*(self._running or ()), *self._waiting], shortage)

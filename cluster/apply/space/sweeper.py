@@ -103,6 +103,10 @@ class Sweeper:
         """Respond to this caller of a physical compaction when the sweep has finished."""
         self._physical.append((caller, revision))
 
+    @property
+    def has_callers(self) -> bool:
+        return bool(self._physical)
+
     def fail_physical(self, shortage: str) -> None:
         """Tell the callers of physical compactions which disk space the sweep lacks."""
         text = f"kvorum: compacted, but cannot free the space yet: {shortage}"

@@ -273,7 +273,8 @@ def test_callers_learn_what_is_lacking_before_a_full_disk_ends_the_process() -> 
     harness.tick(1)
     harness.turn(ClientFrame(b"d", DEFRAGMENT))
     disk.free = 0
-    harness.apply.report_full_disk()
+    assert harness.apply.report_full_disk()
+    assert not harness.apply.report_full_disk(), "nobody waits any longer"
     assert harness.answers() == harness.answers(b"d") == {1: refusal(364)}
 
 
