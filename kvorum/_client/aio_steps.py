@@ -146,7 +146,8 @@ async def _watch_once(client: AsyncClient, step: WatchOnce, deadline: Deadline) 
         raise Unreachable("the watch was not created in time") from None
     async with responses:
         # Waiters do not poll, or the time of a queue's tasks would grow with the square of their number.
-        for seconds in step.slices(WAKE_SECONDS if step.requests_progress else math.inf):
+        wake_seconds = WAKE_SECONDS if step.requests_progress else math.inf
+        for seconds in step.slices(wake_seconds):
             try:
                 async with _timeout(seconds, step.ending):
                     return await anext(responses)

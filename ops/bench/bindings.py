@@ -192,10 +192,11 @@ def _measure(plain: Cluster, encrypted: Cluster, quick: bool) -> Turns:
     turns: Turns = defaultdict(list)
     for cluster in plain, encrypted:
         _fill(cluster, KEYS)
+    rounds = 1 if quick else ROUNDS
     for language in LANGUAGES:
         clients = ("kvorum", "etcd") if language.etcd_client else ("kvorum",)
         sides = [Side(language.name, client, is_encrypted) for is_encrypted in (False, True) for client in clients]
-        for number in range(1 if quick else ROUNDS):
+        for number in range(rounds):
             for side in in_turn(sides, number):
                 cluster, other = (encrypted, plain) if side.is_encrypted else (plain, encrypted)
                 other.wait_quiet()

@@ -70,6 +70,7 @@ def _table(count: int, round_trip_ms: int, under: Path, *, only_follower_gets: b
     print(name, flush=True)
     plan = PLANS[round_trip_ms]
     has_goals = count == 3 and round_trip_ms == SITES_MS
+    chosen = FOLLOWER_GETS if only_follower_gets else LOADS
     rows = []
     with ExitStack() as relays, ExitStack() as members:
         clusters = []
@@ -80,7 +81,7 @@ def _table(count: int, round_trip_ms: int, under: Path, *, only_follower_gets: b
             loads.fill(plan, cluster)
             clusters.append(cluster)
         time.sleep(SETTLE_SECONDS)
-        for number, load in enumerate(FOLLOWER_GETS if only_follower_gets else LOADS):
+        for number, load in enumerate(chosen):
             workload = replace(load.workload, pause_seconds=round_trip_ms / 2000)
             timed = replace(plan, window_seconds=load.windows * plan.window_seconds)
             medians = {each.system: _median_ms(timed, workload, each, load.roles) for each in in_turn(clusters, number)}
