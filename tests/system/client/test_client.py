@@ -202,20 +202,6 @@ def test_a_client_of_another_version_is_told_so(cluster: Cluster, monkeypatch: p
 # ---- faults
 
 
-@pytest.mark.soak(except_for=["apply", "raft"])
-@pytest.mark.parametrize("process", ["apply", "raft", "watch"])
-def test_results_are_right_when_a_process_of_the_node_is_killed(
-    cluster: Cluster, client: kvorum.Client, process: str
-) -> None:
-    with watched(client, "w/") as seen:
-        with Writer(client, "w/") as writer:
-            for node in range(3):
-                cluster.kill(node, process)
-                writer.more()
-                eventually(lambda node=node: cluster.healthy(node), what=f"node {node} healthy")
-        writer.judge(client, seen)
-
-
 @pytest.mark.soak
 def test_a_client_continues_when_whole_nodes_stop_and_restart(cluster: Cluster, client: kvorum.Client) -> None:
     with watched(client, "n/") as seen:

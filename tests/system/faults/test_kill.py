@@ -35,6 +35,8 @@ SPLIT_SECONDS = SPLIT_VOTE_ELECTIONS * ELECTION_SECONDS
 RESTART_SECONDS_MAX = 20.0
 """The time until the node itself must serve again. This includes two starts of Python, on a busy machine."""
 PAIRS = (("raft", "apply"), ("apply", "watch"), ("raft", "watch"))
+WITHOUT_FAILPOINTS = ("forkserver", "gateway")
+"""In `make integration`, test_failpoints.py kills the other processes."""
 SETTINGS = {"heartbeat-interval": "100", "election-timeout": "1000"}
 
 
@@ -105,9 +107,12 @@ def trio(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReques
 
 @pytest.mark.alone
 @pytest.mark.parametrize(
-    ("nodes", "pause"), [pytest.param(1, 0.05, id="leader"), pytest.param(3, 0.02, id="all", marks=pytest.mark.soak)]
+    ("process", "nodes", "pause"),
+    [
+        *(pytest.param(name, 1, 0.05, id=f"{name}-leader") for name in WITHOUT_FAILPOINTS),
+        *(pytest.param(name, 3, 0.02, id=f"{name}-all", marks=pytest.mark.soak) for name in PROCESSES),
+    ],
 )
-@pytest.mark.parametrize("process", PROCESSES)
 def test_a_process_is_killed_on_each_node_in_turn(trio: Trio, process: str, nodes: int, pause: float) -> None:
     """First on the leader, then on a follower, then on the third node, whatever its role is then."""
     cluster = trio.cluster

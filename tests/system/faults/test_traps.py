@@ -7,7 +7,6 @@ T2, T3 and T8 are in test_disk.py, T7 is in test_watch.py, and T4 in tests/nativ
 from __future__ import annotations
 
 import contextlib
-import itertools
 import json
 import os
 import random
@@ -414,14 +413,11 @@ def test_an_unexpected_exception_ends_the_process(trio: FailpointCluster, proces
 # ---- T15: processes and descriptors that stay
 
 
-@pytest.mark.soak(except_for=["2"])
-@pytest.mark.parametrize("rounds", [2, 4])
-def test_a_node_whose_supervisor_is_killed_leaves_nothing_and_can_start_again_at_once(
-    tmp_path: Path, rounds: int
-) -> None:
+@pytest.mark.soak
+def test_a_node_whose_supervisor_is_killed_leaves_nothing_and_can_start_again_at_once(tmp_path: Path) -> None:
     """T15, T9: orphans would keep ports, log and store. One of them is stopped, so that it cannot end by itself."""
     with Cluster(tmp_path, nodes=1) as cluster:
-        for stopped in itertools.islice(itertools.cycle(PROCESSES[1:]), rounds):
+        for stopped in PROCESSES[1:5]:
             pids = cluster.pids(0)
             with tied(cluster, 0) as client:
                 client.put("a", stopped)

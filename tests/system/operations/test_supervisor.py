@@ -218,22 +218,6 @@ def test_a_child_whose_parent_is_gone_before_it_could_ask_ends_itself(tmp_path: 
     assert "has ended already" in done.stderr
 
 
-def test_a_child_inherits_its_own_lock_and_no_other_file(node: Node) -> None:
-    """T15: inherited descriptors keep sockets and locks alive."""
-    node.start()
-    for name in CHILDREN:
-        pid = node.pids()[name]
-        eventually(lambda pid=pid: len(open_files(pid, "socket:")) == 1)  # it makes itself
-        files = {path for path in open_files(pid, "/") if not path.endswith(f"/metrics/{name}")}  # it opens that, too
-        assert files == {str(node.data / f"LOCK.{name}")}
-
-
-def open_files(pid: int, prefix: str) -> set[str]:
-    """The files that a process has open, without the standard ones."""
-    found = {os.readlink(f"/proc/{pid}/fd/{fd}") for fd in os.listdir(f"/proc/{pid}/fd") if int(fd) > 2}
-    return {file for file in found if file.startswith(prefix)}
-
-
 def test_a_child_is_not_started_beside_a_predecessor_that_still_holds_its_lock(node: Node) -> None:
     """cluster/datadir/data_dir.py: a process in an uninterruptible fsync could still write."""
     node.start()
@@ -293,14 +277,6 @@ def test_etcds_settings_work_and_the_node_warns_once(node: Node) -> None:
     assert code == 0
     assert result.count("WITHOUT ENCRYPTION: other machines can connect") == 1
     assert "the http:// addresses in --listen-client-urls, " in result
-
-
-def test_it_can_be_started_again_at_once(node: Node) -> None:
-    """T15: ports and locks are free as soon as the processes have ended."""
-    for _ in range(3):
-        node.start()
-        os.kill(node.pids()["supervisor"], signal.SIGKILL)
-        node.wait()
 
 
 def test_a_node_waits_for_what_its_killed_predecessor_still_holds(node: Node) -> None:
