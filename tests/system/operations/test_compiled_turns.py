@@ -57,26 +57,33 @@ def update(client):
     assert succeeded
 
 
-@pytest.mark.parametrize("protocol", ["grpc", "native"])
-def test_modules_that_run_for_every_update_are_compiled(tmp_path, protocol):
-    log = tmp_path / "calls"
-    current = tmp_path / "current"
-    current.write_bytes(bytes(1))
-    (tmp_path / "sitecustomize.py").write_text(COUNTER.format(sample=SAMPLE, log=str(log), current=str(current)))
-    with Cluster(tmp_path / "cluster", settings=SLOW_TICKS, environment={"PYTHONPATH": str(tmp_path)}) as cluster:
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Its directory has the files `calls` and `current` of COUNTER."""
+    directory = tmp_path_factory.mktemp("turns")
+    (directory / "current").write_bytes(bytes(1))
+    counter = COUNTER.format(sample=SAMPLE, log=str(directory / "calls"), current=str(directory / "current"))
+    (directory / "sitecustomize.py").write_text(counter)
+    with Cluster(directory, settings=SLOW_TICKS, environment={"PYTHONPATH": str(directory)}, shared=True) as cluster:
         users.enable(cluster)
-        leader = cluster.leader()
-        endpoint = cluster.gateway(leader) if protocol == "grpc" else cluster.endpoint(leader)
-        with kvorum.client(endpoint, user="ada", password="secret", discover=False) as client:
-            client.put("a", "old")
-            events, _ = client.watch_prefix("a", prev_kv=True)
-            log.write_text("")
-            for number in range(UPDATES):
-                with current.open("r+b") as file:  # a truncation would break the mappings
-                    file.write(bytes([number % 256]))
-                update(client)
-                next(events)
-            found = frequent_modules(log.read_text())
+        yield cluster
+
+
+@pytest.mark.parametrize("protocol", ["grpc", "native"])
+def test_modules_that_run_for_every_update_are_compiled(cluster, protocol):
+    log, current = cluster.directory / "calls", cluster.directory / "current"
+    leader = cluster.leader()
+    endpoint = cluster.gateway(leader) if protocol == "grpc" else cluster.endpoint(leader)
+    with kvorum.client(endpoint, user="ada", password="secret", discover=False) as client:
+        client.put("a", "old")
+        events, _ = client.watch_prefix("a", prev_kv=True)
+        log.write_text("")
+        for number in range(UPDATES):
+            with current.open("r+b") as file:  # a truncation would break the mappings
+                file.write(bytes([number % 256]))
+            update(client)
+            next(events)
+        found = frequent_modules(log.read_text())
     listed = {module for group in compile.MODULES.values() for module in group}
     assert "storage.engine.rocks" in found, "the calls were not counted"
     assert found - listed <= INTERPRETED

@@ -114,34 +114,35 @@ def node(tmp_path: Path, ports: PortBlock) -> Iterator[Node]:
     shutil.rmtree(node.runtime)
 
 
-def test_each_child_is_a_process_with_an_epoch_of_its_own(node: Node) -> None:
-    """docs/internals/architecture.md: four processes a node."""
+def test_each_child_is_a_process_with_a_group_and_an_epoch_of_its_own(node: Node) -> None:
+    """Ctrl-C in a terminal must reach only the supervisor's group, so that it can stop the children in order."""
     node.start()
     pids = node.pids()
-    assert len(set(pids.values())) == 5
+    assert len({os.getpgid(pid) for pid in pids.values()}) == 5
     assert all(alive(pid) for pid in pids.values())
     assert [(name, node.lives(name)[0][1]) for name in CHILDREN] == [(name, pids[name]) for name in CHILDREN]
     assert sorted(node.epochs()) == [1, 2, 3, 4]
 
 
-@pytest.mark.parametrize("name", CHILDREN)
-def test_a_child_that_is_killed_comes_back_alone_with_a_higher_epoch(node: Node, name: str) -> None:
+def test_a_child_that_is_killed_comes_back_alone_with_a_higher_epoch(node: Node) -> None:
     """docs/internals/architecture.md. The other processes continue."""
     node.start()
-    before = node.pids()
-    os.kill(before[name], signal.SIGKILL)
-    eventually(lambda: len(node.lives(name)) == 2 and node.pids()[name] not in (0, before[name]))
-    after = node.pids()
-    assert [child for child in after if after[child] != before[child]] == [name]
-    assert int(node.lives(name)[1][0]) == 5
+    for epoch, name in enumerate(CHILDREN, 5):
+        before = node.pids()
+        os.kill(before[name], signal.SIGKILL)
+        eventually(lambda name=name: len(node.lives(name)) == 2 and node.pids()[name] == node.lives(name)[1][1])
+        after = node.pids()
+        assert [child for child in after if after[child] != before[child]] == [name]
+        assert int(node.lives(name)[1][0]) == epoch
 
 
-@pytest.mark.parametrize("end", ["exit 0", "exit 1", f"exit {int(Exit.NO_SPACE)}"])
-def test_a_child_is_restarted_after_an_error_that_may_pass(node: Node, end: str) -> None:
+def test_a_child_is_restarted_after_an_error_that_may_pass(node: Node) -> None:
     """exits.py. A full disk may have space again. An unexpected end with code 0 also counts as an error."""
-    node.tell("apply", end, end)
+    ends = {"apply": f"exit {int(Exit.NO_SPACE)}", "raft": "exit 1", "watch": "exit 0"}
+    for name, end in ends.items():
+        node.tell(name, end, end)
     node.start(wait=False)
-    eventually(lambda: len(node.lives("apply")) == 3)
+    eventually(lambda: all(len(node.lives(name)) == 3 for name in ends))
 
 
 @pytest.mark.parametrize("code", [Exit.USAGE, Exit.DAMAGED, Exit.DISK_FAILED])
@@ -183,15 +184,6 @@ def test_a_second_interrupt_ends_a_child_that_does_not_end_by_itself(node: Node)
     os.kill(supervisor, signal.SIGINT)
     code, result = node.wait(60)
     assert (code, "apply has not ended after SIGTERM; killing it" in result) == (0, True)
-
-
-def test_a_signal_to_the_whole_foreground_group_reaches_the_supervisor_alone(node: Node) -> None:
-    """Ctrl-C in a terminal: the children have their own process groups, so that the supervisor can stop them in
-    order."""
-    node.start()
-    pids = node.pids()
-    groups = {os.getpgid(pid) for pid in pids.values()}
-    assert len(groups) == 5
 
 
 def test_when_the_supervisor_is_killed_its_children_die_with_it(node: Node) -> None:
