@@ -1,4 +1,4 @@
-"""Three members, an etcd, a console and a real Chromium. Each test file gets its own."""
+"""A cluster, an etcd, a console and a real Chromium. Each test file gets its own."""
 
 import pytest
 
@@ -12,8 +12,9 @@ WAIT_MS = 90_000
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("console"), nodes=3, settings={"bcrypt-cost": "4"}, shared=True) as cluster:
+def cluster(request, tmp_path_factory):
+    """It has one member, unless the test file sets MEMBERS."""
+    with Cluster(tmp_path_factory.mktemp("console"), getattr(request.module, "MEMBERS", 1), shared=True) as cluster:
         yield cluster
 
 

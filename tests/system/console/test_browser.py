@@ -1,4 +1,4 @@
-"""The console in a real Chromium, on three members and on etcd."""
+"""The console in a real Chromium, on kvorum and on etcd."""
 
 import json
 import random
@@ -261,26 +261,3 @@ def test_the_pages_of_a_level_are_those_of_a_model(client, etcd, source, monkeyp
             assert sorted(row.name for row in rows) == sorted(model)
             assert source == "past" or {row.name: getattr(row, "keys", 1) for row in rows} == model
             assert all(row.preview.size == len(row.name) for row in rows if isinstance(row, listing.Key))
-
-
-def test_a_killed_leader_and_an_outage_are_shown_and_the_pages_recover(page, url, cluster, client):
-    page.goto(f"{url}cluster")
-    shows(page, "All is well.")
-    leader = cluster.leader()
-    cluster.destroy(leader)
-    page.locator("#members .badge.delete").wait_for()
-    page.locator("#members .badge.holder").wait_for()
-    shows(page, "Failure tolerance: 0.")
-
-    client.put("outage/k", "before")
-    page.goto(f"{url}keys?prefix=outage/")
-    cluster.destroy((leader + 1) % 3)
-    page.locator("#note", has_text="The data below is from").wait_for()
-    shows(page, "before")
-    cluster.start(leader, wait=False)
-    cluster.start((leader + 1) % 3)
-    client.put("outage/k", "after")
-    shows(page, "after")
-    page.locator("#note").wait_for(state="hidden")
-    page.keyboard.press("3")
-    shows(page, "All is well.")

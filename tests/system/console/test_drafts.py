@@ -9,6 +9,8 @@ from tests.support.relay import Relay
 from tests.system.console.pages import click, shows
 from tests.timing import eventually
 
+MEMBERS = 2
+
 soak = pytest.mark.soak
 
 

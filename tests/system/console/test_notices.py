@@ -6,6 +6,7 @@ from kvorum.ctl.console import app
 from kvorum.ctl.console.context import Console
 from tests.system.console.pages import shows
 
+MEMBERS = 3
 COVERED = """() => {
   const texts = [], walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), range = new Range();
   while (walker.nextNode()) if (walker.currentNode.data.trim()) texts.push(walker.currentNode);

@@ -19,6 +19,8 @@ from tests.system.harness.cluster import Cluster
 from tests.system.harness.commands import kvorumctl
 from tests.timing import eventually
 
+MEMBERS = 3
+
 soak = pytest.mark.soak
 
 
@@ -77,6 +79,29 @@ def stopped(cluster, *nodes):
         for node in nodes:
             cluster.start(node, wait=False)
         cluster.await_ready()
+
+
+def test_a_killed_leader_and_an_outage_are_shown_and_the_pages_recover(page, url, cluster, client):
+    page.goto(f"{url}cluster")
+    shows(page, "All is well.")
+    leader = cluster.leader()
+    cluster.destroy(leader)
+    page.locator("#members .badge.delete").wait_for()
+    page.locator("#members .badge.holder").wait_for()
+    shows(page, "Failure tolerance: 0.")
+
+    client.put("outage/k", "before")
+    page.goto(f"{url}keys?prefix=outage/")
+    cluster.destroy((leader + 1) % 3)
+    page.locator("#note", has_text="The data below is from").wait_for()
+    shows(page, "before")
+    cluster.start(leader, wait=False)
+    cluster.start((leader + 1) % 3)
+    client.put("outage/k", "after")
+    shows(page, "after")
+    page.locator("#note").wait_for(state="hidden")
+    page.keyboard.press("3")
+    shows(page, "All is well.")
 
 
 @pytest.mark.parametrize(
