@@ -4,28 +4,36 @@ from __future__ import annotations
 
 import base64
 import subprocess
-import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 import kvorum
 from cluster.cli.export import last_index
+from cluster.cli.main import main
 from kvorum import txn
 from storage.log.entry import Entry
 from tests.native.logs import open_journal, wait
-from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.harness.cluster import Cluster
 from tests.system.harness.commands import etcdctl_json
 from tests.system.harness.restoring import pairs, restored
 from tests.system.harness.users import enable
 
-
-def export(cluster: Cluster, target: Path) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "cluster.cli.main", "export", str(cluster.data_dir(0)), str(target)]
-    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=120)
+Export = Callable[..., tuple[int, str]]
+"""Runs the command in this process, and returns its exit code and its errors."""
 
 
-def test_etcd_continues_with_the_data_of_a_stopped_node(tmp_path: Path) -> None:
+@pytest.fixture
+def export(capsys: pytest.CaptureFixture[str]) -> Export:
+    def run(*words: str | Path) -> tuple[int, str]:
+        code = main(["export", *map(str, words)])
+        return code, capsys.readouterr().err
+
+    return run
+
+
+def test_etcd_continues_with_the_data_of_a_stopped_node(tmp_path: Path, export: Export) -> None:
     snapshot = tmp_path / "snapshot.db"
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
         with kvorum.client(cluster.endpoints, timeout=30) as client:
@@ -40,13 +48,13 @@ def test_etcd_continues_with_the_data_of_a_stopped_node(tmp_path: Path) -> None:
             client.compact(20, physical=True)
             ours = client.get_all_response()
             past = client.get_all_response(revision=25)
-            refused = export(cluster, snapshot)
-            assert (refused.returncode, "is running" in refused.stderr) == (64, True)
+            code, reason = export(cluster.data_dir(0), snapshot)
+            assert (code, "is running" in reason) == (64, True)
         cluster.stop(0)
-        done = export(cluster, snapshot)
-        assert done.returncode == 0, done.stderr
-        again = export(cluster, snapshot)
-        assert (again.returncode, "exists already" in again.stderr) == (64, True)
+        code, reason = export(cluster.data_dir(0), snapshot)
+        assert code == 0, reason
+        code, reason = export(cluster.data_dir(0), snapshot)
+        assert (code, "exists already" in reason) == (64, True)
         cluster.start(0)
     with restored(snapshot, tmp_path) as etcd:
         for mine, options in ((ours, []), (past, ["--rev=25"])):
@@ -58,19 +66,19 @@ def test_etcd_continues_with_the_data_of_a_stopped_node(tmp_path: Path) -> None:
         assert etcdctl_json(etcd, "put", "after", "v")["header"]["revision"] == ours.header.revision + 1
 
 
-def test_a_store_behind_its_log_is_refused(tmp_path: Path) -> None:
+def test_a_store_behind_its_log_is_refused(tmp_path: Path, export: Export) -> None:
     """After a kill the store may lack acknowledged writes, which an export would lose."""
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
         with kvorum.client(cluster.endpoints, timeout=30) as client:
             for number in range(20):
                 client.put(f"key{number}", "v")
         cluster.destroy(0)
-        refused = export(cluster, tmp_path / "snapshot.db")
-        assert (refused.returncode, "its log ends at entry" in refused.stderr) == (64, True)
+        code, reason = export(cluster.data_dir(0), tmp_path / "snapshot.db")
+        assert (code, "its log ends at entry" in reason) == (64, True)
         assert not (tmp_path / "snapshot.db").exists()
         cluster.start(0)
         cluster.stop(0)
-        assert export(cluster, tmp_path / "snapshot.db").returncode == 0
+        assert export(cluster.data_dir(0), tmp_path / "snapshot.db")[0] == 0
         assert (tmp_path / "snapshot.db").stat().st_mode & 0o777 == 0o600
 
 
@@ -83,10 +91,9 @@ def test_the_log_ends_behind_the_snapshot_that_it_begins_with(tmp_path: Path) ->
     assert last_index(tmp_path) == 1000
 
 
-def test_another_directory_is_refused(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "cluster.cli.main", "export", str(tmp_path), str(tmp_path / "x")]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=60)
-    assert (done.returncode, "contains no store" in done.stderr) == (64, True)
+def test_another_directory_is_refused(tmp_path: Path, export: Export) -> None:
+    code, reason = export(tmp_path, tmp_path / "x")
+    assert (code, "contains no store" in reason) == (64, True)
 
 
 def test_etcd_knows_the_users_of_a_snapshot(tmp_path: Path) -> None:
@@ -108,7 +115,6 @@ def test_etcd_knows_the_users_of_a_snapshot(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("flags", [[], ["--salvage"]])
 @pytest.mark.parametrize("paths", [("absent", "x"), (".", "absent/x")])
-def test_missing_directory_is_named(tmp_path: Path, flags: list[str], paths: tuple[str, str]) -> None:
-    command = [sys.executable, "-m", "cluster.cli.main", "export", *flags, *(str(tmp_path / path) for path in paths)]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=60)
-    assert (done.returncode, done.stderr) == (64, f"kvorum: {tmp_path}/absent: no such directory\n")
+def test_missing_directory_is_named(tmp_path: Path, export: Export, flags: list[str], paths: tuple[str, str]) -> None:
+    refusal = export(*flags, *(tmp_path / path for path in paths))
+    assert refusal == (64, f"kvorum: {tmp_path}/absent: no such directory\n")
