@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from subprocess import PIPE, STDOUT
 
 from tests import timing
 from tests.conftest import environment
@@ -33,7 +34,7 @@ def run(folder: Path, tests: str, *arguments: str, enforce: str = "") -> str:
     )
     command = [sys.executable, "-m", "pytest", "-rA", "-p", "tests.tiers", "-p", "tests.timing", *arguments]
     variables[timing.ENFORCE] = enforce
-    return subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True).stdout
+    return subprocess.run(command, cwd=folder, env=variables, stdout=PIPE, stderr=STDOUT, text=True).stdout
 
 
 def passed(output: str) -> list[str]:
@@ -45,6 +46,11 @@ def test_each_case_is_in_exactly_one_tier(tmp_path):
     assert passed(run(tmp_path, tests, "--tier=test")) == ["it[a]"]
     assert passed(run(tmp_path, tests, "--tier=integration")) == ["it[b]"]
     assert passed(run(tmp_path, tests, "-m", "soak")) == ["it[c]", "it[d]"]
+
+
+def test_a_mark_that_make_integration_would_not_find_is_an_error(tmp_path):
+    tests = 'pytestmark = getattr(pytest.mark, "integration")\ndef test_it(): pass'
+    assert "`make integration` would miss" in run(tmp_path, tests, "--tier=test")
 
 
 def test_an_id_must_name_a_case_but_need_not_be_selected(tmp_path):

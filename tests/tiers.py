@@ -30,9 +30,23 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=TIERS[:2], help="run only the tests of `make test` or of `make integration`")
 
 
+def _is_in_integration_folder(path: Path) -> bool:
+    return any(map(path.is_relative_to, INTEGRATION_FOLDERS))
+
+
+def _is_for_integration(file: Path) -> bool:
+    """Whether `make integration` imports this test file."""
+    return _is_in_integration_folder(file) or "mark.integration" in file.read_text(encoding="utf-8")
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Importing these folders would cost each worker seconds."""
-    return True if config.getoption("tier") == "test" and collection_path in INTEGRATION_FOLDERS else None
+    """Leave out the files without a test of the tier. Importing them would cost each worker seconds."""
+    tier = config.getoption("tier")
+    if tier == "test" and collection_path in INTEGRATION_FOLDERS:
+        return True
+    if tier == "integration" and collection_path.match("test_*.py") and not _is_for_integration(collection_path):
+        return True
+    return None
 
 
 def _exempt(cases: list[pytest.Item], except_for=(), except_every=0) -> list[pytest.Item]:
@@ -54,11 +68,14 @@ def pytest_pycollect_makeitem() -> Generator[None, object, object]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if any(item.path.is_relative_to(folder) for folder in INTEGRATION_FOLDERS):
+    if _is_in_integration_folder(item.path):
         item.add_marker(pytest.mark.integration)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if tier := config.getoption("tier"):
+        for file in {item.path for item in items if tier_of(item) == "integration"}:
+            if not _is_for_integration(file):
+                raise pytest.UsageError(f"`make integration` would miss {file}: write `pytest.mark.integration` in it")
         config.hook.pytest_deselected(items=[item for item in items if tier_of(item) != tier])
         items[:] = [item for item in items if tier_of(item) == tier]
