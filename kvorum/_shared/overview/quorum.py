@@ -99,9 +99,10 @@ def _stuck_leader(survey: Survey, member: Seen, electors: list[Seen], unfit: lis
     """An elector that may lead after `member` has stopped, and stay the leader although it reaches too few electors.
 
     A voter whose disk hangs still answers heartbeats. So it keeps such a leader in office, and a better candidate is
-    never elected. A leader that stops can hand over to any of its followers.
+    never elected. That disk may also keep the voter from responding to the survey. A leader that stops can hand over to
+    any of its followers.
     """
-    hanging = [one for one in unfit if one.status is not None and not one.metrics.get("kvorum_raft_can_lead", 1)]
+    hanging = [one for one in unfit if one.status is None or not one.metrics.get("kvorum_raft_can_lead", 1)]
     for one in electors:
         if survey.leader is one or (survey.leader is member and not is_cut(one, member)):
             reached = sum(not is_cut(one, other) for other in electors)

@@ -152,12 +152,25 @@ def test_the_failure_tolerance_of_a_large_cluster_needs_no_search():
     assert spare_voters(linked(39)) == 19
 
 
-@pytest.mark.parametrize(("cut", "answer"), [({1: [3], 3: [1]}, Answer.NO), ({}, Answer.YES)])
-def test_a_leader_does_not_stop_if_a_hanging_disk_could_keep_a_useless_successor_in_office(cut, answer):
-    """n1 would reach only n5 and n2, which answers heartbeats but stores nothing."""
+@pytest.mark.parametrize("leader", [1, 4])
+@pytest.mark.parametrize(
+    ("state", "cut", "answer"),
+    [
+        ("hangs", [3], Answer.NO),
+        ("hangs", [], Answer.YES),
+        ("silent", [3], Answer.NO),
+        ("silent", [], Answer.YES),
+        ("down", [3], Answer.YES),  # n1 has no majority, and so gives way to n5
+    ],
+)
+def test_no_voter_stops_if_a_hanging_disk_could_keep_a_useless_leader_in_office(leader, state, cut, answer):
+    """n4 wants to stop. n1 cannot reach the members `cut`, and n2 stores nothing. Unless it is down, n2 answers
+    heartbeats."""
 
     def member(id):
         others = [other for other in range(1, 6) if other != id]
-        return seen(id, metrics=links(others, cut.get(id, [])) | {"kvorum_raft_can_lead": int(id != 2)}, leader=4)
+        unreachable = (cut if id == 1 else []) + ([2] if state == "down" else [])
+        metrics = links(others, unreachable) | {"kvorum_raft_can_lead": int(id != 2)}
+        return seen(id, error="timeout" if id == 2 and state != "hangs" else "", metrics=metrics, leader=leader)
 
     assert can_stop(Survey(1, [member(id) for id in range(1, 6)]), 4).answer is answer
