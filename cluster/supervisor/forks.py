@@ -81,6 +81,7 @@ class Forks:
         self._running: dict[int, Fork] = {}
         self._failed_starts = 0  # fork servers in a row that ended before their first fork
         self._broken = ""  # the exception that the fork server's imports raised
+        self._is_overdue = False  # the last fork server was killed because of START_SECONDS_MAX
 
     def fileno(self) -> int:
         return self._control.fileno()
@@ -98,6 +99,7 @@ class Forks:
         if is_new:
             words = ["cluster.supervisor.fork_server", str(self._theirs.fileno()), *self._modules]
             self._server = spawn(words, inherit=self._theirs.fileno(), environment=dict(self._environment))
+            self._is_overdue = False
         socket.send_fds(self._control, [json.dumps([title, module, *arguments]).encode()], [lock])
         deadline = time.monotonic() + START_SECONDS_MAX
         server = self._server
@@ -111,7 +113,8 @@ class Forks:
                     self._failed_starts = 0
                     fork = self._running[report["pid"]] = Fork(self, report["pid"])
                     return fork
-            elif time.monotonic() > deadline:
+            elif time.monotonic() > deadline and server.poll() is None:
+                self._is_overdue = True
                 server.kill()
                 server.wait()
             self._check_server()
@@ -123,7 +126,7 @@ class Forks:
             raise NoForkServer(
                 1,  # retryable: the machine may be short of memory
                 f"the fork server has ended {self._failed_starts} times in a row before it was ready; "
-                f"the last one {describe(server.returncode)}",
+                f"the last one {self._describe_end(server.returncode)}",
             )
         raise OSError(errno.ECHILD, "the fork server has ended")
 
@@ -156,11 +159,18 @@ class Forks:
             self._running.pop(report["pid"]).returncode = report["code"]
         return report
 
+    def _describe_end(self, code: int) -> str:
+        """How the last fork server has ended with the exit code `code`, as the predicate of a sentence."""
+        if self._is_overdue:
+            return f"was stopped because it took over {START_SECONDS_MAX:g} s to start a process"
+        return describe(code)
+
     def _check_server(self) -> None:
         """If the fork server has ended, discard its unread requests, and mark all its forks as killed."""
         if self._server is None or self._server.poll() is None:
             return
-        log.error(f"the fork server {describe(self._server.returncode)}, and with it the processes of this node")
+        ending = self._describe_end(self._server.returncode)
+        log.error(f"the fork server {ending}, and with it the processes of this node")
         self._server = None
         while select.select([self._control], [], [], 0)[0]:
             self._receive()

@@ -156,3 +156,16 @@ def test_only_failed_starts_in_a_row_end_the_attempts(forks: Forks, lock: int, t
     with pytest.raises(NoForkServer, match="2 times in a row") as raised:
         start(forks, lock, "sleep")
     assert raised.value.code == 1
+
+
+def test_a_start_that_takes_too_long_is_not_reported_as_a_kill(
+    forks: Forks, lock: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """SIGKILL would suggest that the kernel has run out of memory."""
+    monkeypatch.setattr("cluster.supervisor.forks.START_SECONDS_MAX", 0.1)
+    monkeypatch.setattr("cluster.supervisor.forks.CRASH_LOOP_FAILURES", 1)
+    (tmp_path / "sleeper.py").write_text("import time\ntime.sleep(600)")
+    cause = "was stopped because it took over 0.1 s to start a process"
+    with pytest.raises(NoForkServer, match=cause):
+        start(forks, lock, "sleep")
+    assert f"the fork server {cause}" in capfd.readouterr().err
