@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -42,23 +43,23 @@ class JwtTokens:
         # An HMAC method (HS...) signs and verifies with one secret. For the others, a public key alone can verify.
         if not private and (options.method.startswith("HS") or not public):
             raise ValueError("the key file is empty")
-        algorithm = jwt.get_algorithm_by_name(options.method)
+        load = partial(jwt.Key.load, algorithm=options.method)
         try:
             if options.method.startswith("HS"):
-                self._private = self._public = algorithm.prepare_key(_hmac_key(private, options.method))
+                self._private = self._public = load(_hmac_key(private, options.method))
                 return
-            self._private = algorithm.prepare_key(private) if private else None
-            derived_public = self._private.public_key() if private else None
-            self._public = algorithm.prepare_key(_public_key(public)) if public else derived_public
+            self._private = load(private) if private else None
+            derived_public: Any = self._private.prepared.public_key() if private else None
+            self._public = load(_public_key(public) if public else derived_public)
         except (jwt.InvalidKeyError, AttributeError, TypeError, ValueError) as error:
             raise ValueError(f"the key doesn't fit {options.method}: {error}") from error
-        if derived_public is not None and derived_public != self._public:
+        if derived_public is not None and derived_public != self.verification_key:
             raise ValueError(f"{options.public} is not the public key of {options.private}")
 
     @property
     def verification_key(self) -> Any:
         """The key that verifies tokens; None without tokens."""
-        return self._public
+        return None if self._public is None else self._public.prepared
 
     @property
     def signs(self) -> bool:

@@ -31,6 +31,8 @@ from kvorum.errors import Code
 from kvorum.wire import Kind, Method
 from tests.support.logins import INVALID, Member, get, put_in
 
+pytestmark = pytest.mark.filterwarnings("error::jwt.warnings.RemovedInPyjwt3Warning")
+
 KEYS = {
     "RS256": lambda: rsa.generate_private_key(65537, 2048),
     "ES256": lambda: ec.generate_private_key(ec.SECP256R1()),
@@ -66,12 +68,13 @@ def test_a_token_says_who_and_since_when(tmp_path: Path, method: str) -> None:
 def test_tokens_of_others_are_invalid(tmp_path: Path) -> None:
     """Another key, another method, none at all; no claims; the past."""
     keys = options(tmp_path, "HS256")
-    tokens, key = JwtTokens(keys), Path(keys.private).read_bytes()
+    tokens, secret = JwtTokens(keys), Path(keys.private).read_bytes()
+    key = jwt.Key.from_secret(secret)
     good = {"username": "ada", "revision": 7, "exp": 4_000_000_000}
     assert tokens.read(jwt.encode(good, key, "HS256").encode()) == Claims("ada", 7, 4e9)
     wrong = [
-        jwt.encode(good, b"another key that is long enough.", "HS256"),
-        jwt.encode(good, 2 * key, "HS384"),
+        jwt.encode(good, jwt.Key.from_secret(b"another key that is long enough."), "HS256"),
+        jwt.encode(good, jwt.Key.from_secret(2 * secret, "HS384"), "HS384"),
         jwt.encode(good, None, "none"),
         jwt.encode(good | {"exp": 1}, key, "HS256"),
         jwt.encode(good | {"revision": "many"}, key, "HS256"),
