@@ -7,7 +7,6 @@ from functools import partial
 
 from kvorum._connections.lookup import look_up_any, outcome
 from kvorum._connections.resolver import Lookup, Resolver
-from kvorum._connections.sockets import Socket
 from kvorum._connections.transport import AnySocket, Transport
 from kvorum.core import route_steps as steps
 from kvorum.core.channel import Channel
@@ -88,6 +87,11 @@ class CallTransport(Transport[Connection]):
 
     # ---- events
 
+    def _tick(self, now: float) -> None:
+        for connection, open_socket in self._sockets.items():
+            connection.is_receiving = open_socket.is_receiving
+        super()._tick(now)
+
     def _open(self, connection: Connection, now: float) -> None:
         self._step(connection, steps.Begun(), now)
 
@@ -109,7 +113,6 @@ class CallTransport(Transport[Connection]):
 
     def _received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
         """Pass a batch to the channel. Until Hello has succeeded, the route must accept it first."""
-        connection.is_receiving = isinstance(socket, Socket) and socket.is_receiving
         if connection.phase is not Phase.HELLO_SENT or len(batch) < HEADER.size:
             self._channel.received(connection, batch, now)
         elif connection not in self._deferred:

@@ -46,6 +46,8 @@ class AnySocket(Protocol):
 
     @property
     def timed_out(self) -> bool: ...
+    @property
+    def is_receiving(self) -> bool: ...
     def send(self, batch: bytes) -> bool: ...
     def receive(self) -> bytes | None: ...
     def abandon(self, reason: str) -> None: ...
@@ -174,7 +176,7 @@ class Transport[C: AnyConnection]:
                     again |= self._receive(connection, socket, now)
             # Tick after receiving: a response that has arrived is in time, even after a long sleep.
             if now >= channel.wake_at:
-                channel.tick(now)
+                self._tick(now)
             again |= self.send_cancellations(now)
             if channel.opening or channel.closing:
                 self._open_and_close(now)
@@ -186,6 +188,10 @@ class Transport[C: AnyConnection]:
     def send_cancellations(self, now: float) -> bool:
         """Send the cancellations of calls, and return whether any were sent. Only CallTransport has them."""
         return False
+
+    def _tick(self, now: float) -> None:
+        """Run the channel's timers."""
+        self._channel.tick(now)
 
     def _receive_broadcasts(self, connection: C, now: float) -> bool:
         """Pass the watch events that the node has broadcast to the channel, and return whether it got anything.

@@ -171,7 +171,7 @@ def test_c43_the_loss_of_only_the_watches_connection_is_logged(route, connect, c
 
 
 @pytest.mark.soak
-@pytest.mark.routes("native")
+@pytest.mark.routes("native", "grpc")
 def test_c43_a_large_request_or_response_on_a_slow_link_is_no_outage(each_language):
     def case(client, relay, name):
         observed = Observed(client)

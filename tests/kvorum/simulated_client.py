@@ -123,7 +123,7 @@ class Socket:
         self.fds = (next(world.numbers),)
         self.curve = None if self._is_grpc else curve
         world.record("dial", str(address), self._is_grpc, self.curve)
-        self.up = self.foreign = self.timed_out = self.is_key_refused = False
+        self.up = self.foreign = self.timed_out = self.is_key_refused = self.is_receiving = False
         self.unread = self.monitor_unread = True
         self.reason = ""
         self.is_stalled = self.is_closed = False

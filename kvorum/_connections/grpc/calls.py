@@ -60,6 +60,8 @@ class Call:
         self.exceeds_limit = False
         """Whether the call is beyond the server's limit on streams, which was lowered while the call was on its way."""
         self.has_oversized_response = False
+        self.has_partial_message = False
+        """Whether the call's owner waits for the rest of a message."""
         self.unconfirmed_bytes = 0
         """The bytes of the requests since the last response, which may still be uploading."""
         self.is_closed = False
@@ -157,7 +159,8 @@ class Call:
             self.has_oversized_response = True
             raise errors.Ambiguous(f"grpc: received message larger than max ({length} vs. {limit})", Code.INTERNAL)
         end = _PREFIX.size + length
-        if len(self._data) < end:
+        self.has_partial_message = len(self._data) < end
+        if self.has_partial_message:
             return None
         message = bytes(memoryview(self._data)[_PREFIX.size : end])
         del self._data[:end]

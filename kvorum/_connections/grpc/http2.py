@@ -124,6 +124,11 @@ class Http2(asyncio.Protocol):
         return not (self.has_gone_away or self.has_ended)
 
     @property
+    def is_receiving(self) -> bool:
+        """Whether a message has arrived in part. Another thread may ask this, hence the copy of the calls."""
+        return any(call.has_partial_message for call in self._calls.copy().values())
+
+    @property
     def limits_responses(self) -> bool:
         return bool(self._options.response_bytes_max)
 

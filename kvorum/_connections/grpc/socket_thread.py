@@ -25,6 +25,7 @@ from google.protobuf.message import DecodeError
 from kvorum import wire
 from kvorum._connections.grpc.bridge import Bridge
 from kvorum._connections.grpc.dialing import Misconfigured, dial
+from kvorum._connections.grpc.http2 import Http2
 from kvorum._connections.grpc.statuses import Unprocessed
 from kvorum._connections.resolver import Rotation
 from kvorum._connections.waiting import Wakeup
@@ -79,6 +80,12 @@ class GrpcSocket:
     def timed_out(self) -> bool:
         return self._worker.timed_out
 
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a large response has arrived in part."""
+        connection = self._worker.connection
+        return connection is not None and connection.is_receiving
+
     def send(self, batch: bytes) -> bool:
         """Queue a batch for the thread. Returns False if the connection has ended, so that it was not sent."""
         return self._worker.submit(batch)
@@ -121,6 +128,7 @@ class _Worker:
         self.ending = ""
         """Why the connection has ended. It is set after the last response."""
         self.timed_out = False
+        self.connection: Http2 | None = None
         self._url = url
         self._rotation = rotation
         self._pid = os.getpid()
@@ -186,7 +194,7 @@ class _Worker:
         """Dial, and pass the queued requests to a Bridge, which translates them into gRPC calls. A mistake in the
         settings becomes the error of the client's first request, Hello."""
         try:
-            connection = await dial(self._url, self._rotation)
+            connection = self.connection = await dial(self._url, self._rotation)
         except Misconfigured as mistake:
             await self._has_requests.wait()
             hello = next(self._records())

@@ -331,6 +331,27 @@ def test_calls_that_wait_when_the_connection_ends_go_to_the_next(peer, client):
     assert links_of(peer) == [0, 1, 1, 1, 1]
 
 
+def test_a_socket_tells_whether_a_response_has_arrived_in_part(peer):
+    """The client then does not take a slow link for an outage."""
+
+    def begin(request):
+        request.headers(GRPC)
+        request.link.h2.send_data(request.stream, b"\0\0\0\0\4ab")
+
+    peer.first(begin)
+    with closing(GrpcSocket(ClientUrl(peer.url, OPTIONS))) as socket:
+        exchange(socket, HELLO)
+        assert not socket.is_receiving
+        socket.send(wire.encode(*PUT))
+        eventually(lambda: socket.is_receiving)
+        (request,) = peer.requests
+        with request.link.acting():
+            request.link.h2.send_data(request.stream, b"cd")
+            request.headers({"grpc-status": "0"}, last=True)
+        assert exchange(socket).payload == b"abcd"
+        assert not socket.is_receiving
+
+
 # ---- statuses
 
 
