@@ -23,7 +23,8 @@ def number(setting: str, get: Get) -> int:
     try:
         return go_syntax.integer(text, 0)
     except ValueError:
-        raise ConfigError(f"--{setting} {text!r}: expected a whole number") from None
+        hint = ". A leading zero means octal, so remove it" if text.startswith("0") and text.isdecimal() else ""
+        raise ConfigError(f"--{setting} {text!r}: expected a whole number{hint}") from None
 
 
 def unsigned(setting: str, get: Get, most: int) -> int:

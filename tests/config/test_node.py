@@ -176,6 +176,7 @@ THREE = "a=http://h1:2380,b=http://h2:2380,c=http://h3:2380"
         ({"election-timeout": "50001"}, "at most 50000 ms"),
         ({"heartbeat-interval": "0"}, "at least 1 ms"),
         ({"heartbeat-interval": "fast"}, "--heartbeat-interval 'fast': expected a whole number"),
+        ({"max-txn-ops": "0128"}, "A leading zero means octal, so remove it"),
         ({"max-txn-ops": "-1"}, "--max-txn-ops -1: expected 0 or more"),
         ({"max-request-bytes": "0"}, "--max-request-bytes 0: expected at least 1"),
         ({"watch-progress-notify-interval": "5"}, "expected a duration like 5s"),
