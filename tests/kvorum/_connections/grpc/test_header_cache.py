@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import random
 
 import pytest
@@ -55,3 +56,14 @@ def test_a_size_that_is_set_twice_is_announced():
     encoder.header_table_size = 0
     decoder.max_allowed_table_size = 0
     assert decoder.decode(encoder.encode(HEADERS), raw=True) == HEADERS
+
+
+def test_the_encoder_logs_no_token_and_leaves_other_logs_alone(caplog):
+    caplog.set_level(logging.DEBUG)
+    encoder = CachingEncoder()
+    for number in range(10):  # these evict each other
+        encoder.encode([(b"token", b"%d" % number * 1000)])
+    encoder.header_table_size = 0
+    assert not caplog.records
+    Encoder().encode(HEADERS)
+    assert caplog.records
