@@ -90,6 +90,7 @@ class Watch:
         "seen",
         "state",
         "stream",
+        "tells_interruptions",
         "token",
         "topic",
     )
@@ -127,6 +128,8 @@ class Watch:
         """The highest revision that the cluster has shown to this watch."""
         self.state = State.WAITING
         self.stream = 0
+        self.tells_interruptions = False
+        """Whether the reader gets an empty response with revision 0 whenever a live stream is lost."""
         self.topic = b""
         self.progress_requested = False
         self.renewed = False  # its last request was refused because of the token

@@ -677,8 +677,16 @@ class WatchChannel:
         # If the client's token has changed since the watch was opened, the new one is tried without a login.
         if self._has_user and watch.token == self._token and needs_login(error, watch.token):
             self.refused_token = self._token
+        was_live = watch.state is State.LIVE
         self._open(watch)
+        if was_live:
+            self._tell_interruption(watch)
         return True
+
+    def _tell_interruption(self, watch: Watch) -> None:
+        """Wake a reader that has asked for it. Call this after the change of `state`, which that reader then sees."""
+        if watch.tells_interruptions:
+            self._deliver(watch, WatchResponse(pb.ResponseHeader(), ()))
 
     def _deliver(self, watch: Watch, content: WatchResponse | KvorumError | None, size: int = 0) -> None:
         if size:
@@ -752,8 +760,11 @@ class WatchChannel:
         self.subscriptions.clear()
         for watch in self._watches:
             watch.topic = b""
+            was_live = watch.state is State.LIVE
             if watch.state is not State.PAUSED:
                 watch.state = State.WAITING
+            if was_live:
+                self._tell_interruption(watch)
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)

@@ -38,7 +38,7 @@ __all__ = ["View"]
 
 RETRY_SECONDS = 0.5
 TICK_SECONDS = 0.5
-"""How often an idle view looks whether its watch has moved to another stream."""
+"""How often a view that is not current looks whether it has caught up."""
 INTERRUPTIONS_MAX = 3
 """How often a load starts over because its connection was lost after the first part."""
 
@@ -171,6 +171,8 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
 
     def _follow(self, what: WatchResponse) -> Changes:
         """Apply the events of a watch response to the contents, and return the changes."""
+        if self._currency is not None:
+            self._currency.wake(time.monotonic())
         cut = len(self._prefix)
         changes = {event.key[cut:]: None if isinstance(event, DeleteEvent) else event.kv for event in what.events}
         self._contents.apply(changes, max(self._contents.revision, what.revision))
@@ -186,6 +188,12 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
             self._was_current = not self._was_current
             self._wake()
         return not currency.has_gone_back
+
+    def _begin_wait(self) -> float | None:
+        """Return how long to wait for a response before the next _tend(). None if the view rests."""
+        assert self._currency is not None
+        is_resting = self._was_current and self._currency.rest(self._contents.revision, time.monotonic())
+        return None if is_resting else TICK_SECONDS
 
     def _start_check(self, check: Check, read: api.Request[pb.RangeResponse]) -> None:
         """Send the read in the background, so that it delays neither changes nor close()."""
@@ -337,7 +345,7 @@ class View(BaseView):
         try:
             while self._tend():
                 try:
-                    response = self._responses.get(TICK_SECONDS)
+                    response = self._responses.get(self._begin_wait())
                 except WatchTimedOut:
                     continue
                 except StopIteration:

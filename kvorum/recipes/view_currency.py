@@ -5,7 +5,8 @@
        └──(the view has applied everything up to that revision)── catching up ◀──(the read returns a revision)┘
 
 A new stream proves nothing, because its member may lag or have no leader. So a *check*, a linearizable read, tells the
-revision that the view must reach. While all is well, nothing is sent. Pure.
+revision that the view must reach. While all is well, nothing is sent, and the view *rests*: it needs no timer, because
+its watch delivers a response for each change and for the loss of its stream. Pure.
 """
 
 from __future__ import annotations
@@ -39,7 +40,8 @@ class Check:
 class Currency:
     """Whether the view that reads `watch` is current. `applied` is always the revision that the view shows.
 
-    Any thread may call holds(). The view calls update() after each response, and several times within LAG_SECONDS.
+    Any thread may call holds(). The view calls update() after each response and, unless it rests, several times within
+    LAG_SECONDS.
 
     Args:
       is_current: the view begins as current, on the watch's present stream.
@@ -51,6 +53,8 @@ class Currency:
         self._check: Check | None = None
         self._fresh_at = now  # the view has applied every change that had arrived by then
         self._mark = (watch.changed, now)  # the next value of `_fresh_at`, once the view has reached that revision
+        self._is_resting = False
+        watch.tells_interruptions = True
 
     def holds(self, applied: int, now: float) -> bool:
         watch = self._watch
@@ -78,12 +82,25 @@ class Currency:
             self._check = None
         return None
 
+    def rest(self, applied: int, now: float) -> bool:
+        """Begin to rest if the view is current and has applied every change. Returns whether it did."""
+        self._is_resting = self.holds(applied, now) and applied >= self._watch.changed
+        return self._is_resting
+
+    def wake(self, now: float) -> None:
+        """End the rest, if any, because a response has arrived. No change has waited until now."""
+        if self._is_resting:
+            marked, _ = self._mark
+            self._mark = (marked, now)
+            self._fresh_at = now
+            self._is_resting = False  # last, for other threads
+
     def _has_reached(self, revision: int, applied: int) -> bool:
         """Whether the watch has delivered everything up to `revision`, and the view has applied it."""
         return self._watch.next > revision and applied >= min(revision, self._watch.changed)
 
     def _lags(self, applied: int, now: float) -> bool:
-        return applied < self._watch.changed and now - self._fresh_at > LAG_SECONDS
+        return applied < self._watch.changed and not self._is_resting and now - self._fresh_at > LAG_SECONDS
 
     def _measure_lag(self, applied: int, now: float) -> None:
         """Advance `_fresh_at`. A view that still lags then has to catch up as on a new stream."""

@@ -19,7 +19,7 @@ from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed
 from kvorum.core.hello import KeyRefused
 from kvorum.errors import KvorumError
-from kvorum.recipes.view import RETRY_SECONDS, TICK_SECONDS, BaseView, Changed, Changes, Load
+from kvorum.recipes.view import RETRY_SECONDS, BaseView, Changed, Changes, Load
 from kvorum.recipes.view_currency import Check
 from kvorum.txn import Key
 
@@ -93,7 +93,7 @@ class View(BaseView):
             async with responses:
                 while not self._closed and self._tend():
                     try:
-                        async with asyncio.timeout(TICK_SECONDS):
+                        async with asyncio.timeout(self._begin_wait()):
                             response = await anext(responses)
                     except TimeoutError:
                         continue

@@ -20,6 +20,7 @@ from kvorum.core.watch_channel import WatchChannel
 from kvorum.core.watch_routes import LEADERLESS_SECONDS
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.queue import EntryLost, QueueEntry
+from kvorum.results import WatchResponse
 from kvorum.wire import Kind
 from tests.kvorum.watch_harness import Harness, events, header, revisions
 
@@ -48,6 +49,23 @@ def test_a_watch_resumes_at_another_member_after_its_last_progress() -> None:
     harness.say_created(stream, 30)
     harness.say(stream, events(21))
     assert (request.start_revision, revisions(harness.given()[-1])) == (21, [21])
+
+
+@pytest.mark.parametrize("cause", ["connection", "token"])
+def test_a_reader_that_asks_for_it_is_told_of_a_lost_stream(cause: str) -> None:
+    harness = Harness()
+    watch = Watch(b"k")
+    watch.tells_interruptions = True
+    stream = harness.live(watch)
+    if cause == "token":
+        reason = f"rpc error: code = InvalidArgument desc = {errors.AuthOldRevision.text}"
+        harness.say(stream, pb.WatchResponse(canceled=True, cancel_reason=reason))
+    else:
+        harness.lose()
+    harness.lose()  # the watch has not been live since
+    (notice,) = harness.given()
+    assert isinstance(notice, WatchResponse)
+    assert (notice.revision, notice.events, watch.next) == (0, (), 11)
 
 
 def test_a_watch_that_follows_a_broadcast_moves_when_the_probe_stream_ends() -> None:

@@ -26,6 +26,7 @@ class World:
         self.changes = []  # the revisions that have changed the view's keys
         self.unread = []  # (revision, time of arrival)
         self.check = None
+        self.rests = False
         self.watch = Watch("k", start_revision=2)
         self.watch.state = State.LIVE
         self.currency = Currency(self.watch, self.now, is_current=True)
@@ -43,6 +44,11 @@ class World:
 
     def disconnect(self):
         self.watch.state = State.WAITING
+        self.wake()
+
+    def wake(self):
+        self.currency.wake(self.now)
+        self.rests = False
 
     def connect(self):
         if self.watch.state is State.WAITING:
@@ -56,15 +62,19 @@ class World:
         if due := next((revision for revision in self.changes if revision >= self.watch.next), None):
             self.watch.take(pb.WatchResponse(events=[pb.Event(kv=pb.KeyValue(mod_revision=due))]), 0)
             self.unread.append((due, self.now))
+            self.wake()
         else:
             self.watch.progress(self.revision)
 
     def apply(self):
+        if self.rests:
+            return
         if self.unread:
             self.applied, _ = self.unread.pop(0)
         if check := self.currency.update(self.applied, self.now):
             assert self.check is None, "two checks are pending"
             self.check = check
+        self.rests = self.currency.rest(self.applied, self.now)
 
     def answer(self):
         if self.check is not None:
@@ -100,6 +110,17 @@ def test_a_view_is_current_only_if_it_has_caught_up_and_always_in_the_end(seed):
             assert all(world.now - arrived <= LAG_SECONDS for _, arrived in world.unread)
     world.settle()
     assert world.is_current
+    assert world.rests
+
+
+def test_changes_after_a_long_rest_are_not_late():
+    world = World()
+    world.apply()
+    assert world.rests
+    world.now += 3600
+    for step in world.write, world.write, world.deliver, world.deliver, world.apply, world.tick, world.apply:
+        step()
+        assert world.is_current
 
 
 def test_a_busy_view_that_keeps_up_stays_current_and_sends_nothing():

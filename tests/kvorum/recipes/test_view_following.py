@@ -14,7 +14,7 @@ from kvorum.recipes import View, view
 from kvorum.recipes import aio as aio_recipes
 from kvorum.results import WatchResponse
 from kvorum.sync.watch import Responses
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, eventually
 
 HEADER = pb.ResponseHeader(revision=5)
 LAST_PART = pb.RangeResponse(header=HEADER, kvs=[pb.KeyValue(key=b"p/b", value=b"v")])
@@ -58,6 +58,7 @@ def test_a_wait_notices_that_the_view_is_stale_or_current_again(monkeypatch):
     def is_stale(_):
         was_stale = not followed.is_current
         watch.state = State.WAITING
+        client._start_watch.return_value.receive(Delivery(watch, WatchResponse(pb.ResponseHeader(), ()), 0))
         return was_stale
 
     with View(client, "p/") as followed:
@@ -68,6 +69,15 @@ def test_a_wait_notices_that_the_view_is_stale_or_current_again(monkeypatch):
         watch.progress(6)
         client._start_watch.return_value.receive(Delivery(watch, change(6), 0))
         assert followed.wait_for(lambda _: followed.is_current, HANG_SECONDS)
+
+
+def test_an_idle_view_waits_without_a_timer():
+    client = client_with([LAST_PART])
+    responses = client._start_watch.return_value
+    responses.get = Mock(wraps=responses.get)
+    with View(client, "p/"):
+        eventually(lambda: responses.get.called)
+    assert responses.get.call_args_list[0].args == (None,)
 
 
 def test_a_cancellation_of_something_that_a_callback_awaits_does_not_end_the_view():
