@@ -1,7 +1,11 @@
 """A client's calls that are on no connection: those that wait to be sent, and the finished ones.
 
 A write is *in doubt* if an earlier attempt may have been applied. It can be sent again only in a *session*, in which
-the cluster applies each write once (kvorum.core.session). Pure.
+the cluster applies each write once (kvorum.core.session).
+
+A call that an overloaded node has rejected stays *behind* the oldest call in flight, because the node has no more space
+until it has completed one. If that call is not served either, the cluster has stalled: another attempt could only turn
+a definite error into an ambiguous one. Pure.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ class Backlog:
     A call is in at most one of `outbox`, `retries`, `held` and `finished`.
     """
 
-    __slots__ = ("_rng", "finished", "held", "outbox", "retries", "retry_at")
+    __slots__ = ("_ahead", "_rng", "finished", "held", "outbox", "retries", "retry_at")
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
@@ -32,6 +36,7 @@ class Backlog:
         self.retries: list[tuple[float, Call]] = []
         self.retry_at = NEVER
         """The earliest time in `retries`."""
+        self._ahead: dict[Call, Call] = {}  # for a call in `retries`, the call that it stays behind
         self.held: list[Call] = []
         """The writes that wait until the cluster has opened a session for them. Other calls may overtake them."""
         self.finished: deque[Call] = deque()
@@ -69,11 +74,27 @@ class Backlog:
         self.retries.append((when, call))
         self.retry_at = min(self.retry_at, when)
 
+    def keep_behind(self, call: Call, ahead: Call) -> None:
+        """Send a call that retry() has scheduled only after `ahead` has been served. If that fails, end the call."""
+        if not call.finished:
+            self._ahead[call] = ahead
+
     def release_retries(self, now: float) -> None:
-        """Move the retries that are due to the outbox."""
-        if now >= self.retry_at:
-            self.outbox.extend(call for when, call in self.retries if when <= now)
-            self._set_retries([item for item in self.retries if item[0] > now])
+        """Move the retries that are due to the outbox, except those that stay behind another call."""
+        if now < self.retry_at:
+            return
+        due = [(call, self._ahead.pop(call, None)) for when, call in self.retries if when <= now]
+        self._set_retries([item for item in self.retries if item[0] > now])
+        for call, ahead in due:
+            if ahead is None or _was_served(ahead):
+                self.outbox.append(call)
+                continue
+            assert call.error is not None
+            if ahead.finished:
+                self.finish(call, call.error)
+            else:
+                self.retry(call, call.error, now)
+                self.keep_behind(call, ahead)
 
     def release_held(self) -> None:
         self.outbox.extendleft(reversed(self.held))
@@ -106,3 +127,10 @@ class Backlog:
     def _set_retries(self, retries: list[tuple[float, Call]]) -> None:
         self.retries = retries
         self.retry_at = min((when for when, _ in retries), default=NEVER)
+        if self._ahead:
+            self._ahead = {call: ahead for call, ahead in self._ahead.items() if not call.finished}
+
+
+def _was_served(call: Call) -> bool:
+    """Whether a node has completed the call, or has refused it for good."""
+    return call.finished and (call.error is None or isinstance(call.error, errors.Refused))

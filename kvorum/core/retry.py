@@ -62,6 +62,10 @@ class RetryPolicy:
             self._retry_unapplied(call, error, now)
         else:
             self._backlog.finish(call, error)
+        if isinstance(error, errors.TooManyRequests) and not call.in_doubt:
+            oldest = next(iter(connection.pending.values()), None)
+            if oldest is not None and oldest.id < call.id:
+                self._backlog.keep_behind(call, oldest)
 
     def open_failed(self, connection: Connection, error: KvorumError, now: float) -> None:
         """Handle a failed SessionOpen, for the writes that wait for it. None of them has been applied yet.

@@ -11,6 +11,7 @@ import kvorum
 import kvorum.aio
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core.call import Call
 from kvorum.core.login import Login
 from kvorum.core.probe import PROBE_SECONDS
 from kvorum.core.session import UNSUPPORTED_SECONDS
@@ -88,6 +89,38 @@ def test_without_a_session_a_write_is_resent_after_an_attempt_without_effect(err
         harness.advance(0.01)
     assert type(call.error) is type(error)
     assert 5 < attempts <= 45, "after the first few, at most four attempts a second"
+
+
+def overloaded() -> tuple[Harness, Record, list[Call]]:
+    """A node has accepted one write, and rejected the writes behind it. Nothing is resent for seconds."""
+    harness = Harness(A, exactly_once=False)
+    _, *rejected = [harness.call(timeout=60) for _ in range(5)]
+    harness.connect(sessions=True)
+    accepted, *records = harness.sent()
+    for record in records:
+        harness.answer(record, errors.TooManyRequests())
+    harness.advance(7)
+    assert Method.PUT not in [record.method for record in harness.sent()]
+    return harness, accepted, rejected
+
+
+@pytest.mark.parametrize("outcome", [b"", errors.LeaseNotFound()])
+def test_rejected_writes_are_resent_once_the_overloaded_node_has_served_another(outcome) -> None:
+    harness, accepted, rejected = overloaded()
+    harness.answer(accepted, outcome)
+    harness.advance(0.5)
+    for record in harness.sent():
+        harness.answer(record)
+    assert [(call.finished, call.error) for call in rejected] == [(True, None)] * 4
+
+
+@pytest.mark.parametrize("error", [errors.TimedOut(), errors.Stopped()])
+def test_a_stalled_cluster_leaves_rejected_writes_with_their_definite_error(error: errors.KvorumError) -> None:
+    harness, accepted, rejected = overloaded()
+    harness.answer(accepted, error)
+    harness.advance(0.5)
+    assert [type(call.error) for call in rejected] == [errors.TooManyRequests] * 4
+    assert harness.core.load == 0
 
 
 @pytest.mark.parametrize(
