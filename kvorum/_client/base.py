@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from random import Random
 
-from kvorum._client.connection_state import ConnectionState
+from kvorum._client.connection_state import CLOCK_OFFSET, ConnectionState
 from kvorum._client.renewer import CALL_SECONDS
 from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of
 from kvorum.core.call import TIMEOUT_SECONDS, positive
@@ -71,7 +71,7 @@ class BaseClient(ABC):
         self._new_channel = new_channel
         self._channel = new_channel()
         self._connection_state = ConnectionState()
-        self._channel.monitor(Health(self._connection_state.report))
+        self._channel.monitor(Health(self._connection_state.report, CLOCK_OFFSET))
         self._discover = discover
         self._user = user
         self._password = password

@@ -6,6 +6,7 @@ so one that blocks delays nothing else. States alternate, so a slow listener's b
 
 from __future__ import annotations
 
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
@@ -14,6 +15,9 @@ from kvorum._client.callbacks import report
 from kvorum._client.workers import Workers
 
 Listener = Callable[[bool], object]
+
+CLOCK_OFFSET = time.time() - time.monotonic()
+"""How far the wall clock is ahead of the monotonic one. It is read once, so that all beats of a process coincide."""
 
 
 def _log(line: str) -> None:

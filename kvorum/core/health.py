@@ -7,7 +7,9 @@
 A *proof* is a response that needs a quorum. The application's own calls provide them. Otherwise the channel sends a
 *check*, which is a linearizable read that needs no login. Without a connection, it dials in each beat.
 
-Time is counted in *beats* of about a second, so that a pause of this process is not held against the cluster. Pure.
+Time is counted in *beats* of about a second, so that a pause of this process is not held against the cluster. All
+clients beat at the quarters of the wall clock's seconds. So their checks arrive in groups, and a member needs one
+wake-up and one round of messages for each group. A wrong clock only loses that saving. Pure.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from kvorum.core.watch_outages import WatchOutages
 from kvorum.wire import Method, encode
 
 BEAT_SECONDS = 1.0
+GRID_SECONDS = 0.25
 CHECK_BEATS = 2
 """The beats without a proof after which a check is sent."""
 OVERDUE_BEATS = 3
@@ -41,11 +44,17 @@ Report = Callable[[bool, str], None]
 """Gets the state, and a line for the log. The line is empty at a normal start."""
 
 
+def next_beat(now: float, clock_offset: float) -> float:
+    """The time of the beat after one at `now`. `clock_offset` is how far the wall clock is ahead of these times."""
+    return round((now + clock_offset + BEAT_SECONDS) / GRID_SECONDS) * GRID_SECONDS - clock_offset
+
+
 class Health:
     """The connection state of a channel for calls. Without `report`, it does nothing."""
 
-    def __init__(self, report: Report | None = None) -> None:
+    def __init__(self, report: Report | None = None, clock_offset: float = 0.0) -> None:
         self._report = report
+        self._clock_offset = clock_offset
         self.is_connected = False
         self.beat_at = 0.0 if report else NEVER
         self.wants_proof = report is not None
@@ -75,7 +84,7 @@ class Health:
 
     def beat(self, now: float) -> None:
         """Count a beat, and report a cluster that has been silent for too long."""
-        self.beat_at = now + BEAT_SECONDS
+        self.beat_at = next_beat(now, self._clock_offset)
         self.wants_proof = True
         self._silent_beats += 1
         self._checked_beats += 1

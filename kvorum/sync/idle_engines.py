@@ -19,11 +19,13 @@ from collections.abc import Callable
 from time import monotonic
 
 from kvorum._client.callbacks import report
+from kvorum._client.connection_state import CLOCK_OFFSET
 from kvorum._client.wakeup import Bell
 from kvorum._connections.transport import has_green_threads
+from kvorum.core.health import next_beat
 
-ROUND_SECONDS = 1.0
 HURRIED_SECONDS = 0.02
+JOIN_SECONDS = 1.0
 _JOIN_STEP_SECONDS = 0.002
 
 Pump = weakref.WeakMethod[Callable[[], bool]]
@@ -59,7 +61,7 @@ class _IdleEngines:
         self._bell.ring()
         if thread is None or thread is threading.current_thread() or has_green_threads():
             return
-        until = monotonic() + ROUND_SECONDS
+        until = monotonic() + JOIN_SECONDS
         # The wait has steps, because an engine that is added meanwhile keeps the thread running.
         while thread.is_alive() and not self._pumps and monotonic() < until:
             thread.join(_JOIN_STEP_SECONDS)
@@ -69,7 +71,7 @@ class _IdleEngines:
         self._thread = None  # it may be frozen when a finalizer calls discard()
         self._pumps.clear()
         self._bell.ring()
-        if self._running.acquire(timeout=ROUND_SECONDS):
+        if self._running.acquire(timeout=JOIN_SECONDS):
             self._running.release()
 
     def _run(self) -> None:
@@ -84,8 +86,8 @@ class _IdleEngines:
                 self._running.release()
 
     def _await_round(self) -> None:
-        """Wait for ROUND_SECONDS or the bell, and pump the hurried engines meanwhile."""
-        until = monotonic() + ROUND_SECONDS
+        """Wait for the next beat or the bell, and pump the hurried engines meanwhile."""
+        until = next_beat(monotonic(), CLOCK_OFFSET)
         while self._hurried and self._pumps and monotonic() < until:
             self._bell.wait(HURRIED_SECONDS)
             for pump in list(self._hurried):
@@ -131,7 +133,7 @@ def _stop() -> None:
 
 
 def add(pump: Pump, *, is_awaited: bool = False) -> None:
-    """Have the thread call an engine's method every ROUND_SECONDS, until it is discarded or the engine is collected.
+    """Have the thread call an engine's method at every beat, until it is discarded or the engine is collected.
 
     `is_awaited` means that the application has asked for the connection state. Only then is there a thread with green
     threads, where one that never ends keeps `gevent.wait()` from returning, or on a system without signal masks.

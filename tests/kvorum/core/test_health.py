@@ -106,8 +106,23 @@ def test_each_outage_is_reported_once_and_in_time_whatever_the_application_does(
 @pytest.mark.parametrize(("request_", "checks"), [(None, 30), (pb.RangeRequest(key=b"k"), 0)], ids=["idle", "busy"])
 def test_a_client_sends_a_check_only_after_two_idle_seconds(request_: pb.RangeRequest | None, checks: int) -> None:
     world = World()
-    world.run(60, request_)
+    world.run(59, request_)
     assert world.requests.count(Method.AUTH_STATUS) == checks
+
+
+def test_clients_beat_together_whenever_their_hosts_and_programs_have_started() -> None:
+    draw = random.Random(0)
+    fractions = set()
+    for _ in range(100):
+        clock_offset = 1.8e9 + draw.uniform(0, 1e6)
+        health = Health(lambda *_: None, clock_offset)
+        now = started = draw.uniform(0, 1e6)
+        for _ in range(5):
+            health.beat(now)
+            now = health.beat_at + draw.uniform(0, 0.05)  # timers are late
+            fractions.add(round(health.beat_at + clock_offset, 4) % 1)
+        assert health.beat_at - started == pytest.approx(5, abs=0.125)
+    assert fractions == {0, 0.25, 0.5, 0.75}
 
 
 def test_a_pause_of_the_process_is_no_outage() -> None:

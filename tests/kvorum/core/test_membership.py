@@ -215,7 +215,7 @@ def test_the_turn_of_a_forgotten_endpoint_passes_to_the_next(kept, expected):
 def hurried(monkeypatch):
     """Short periods, and a thread that serves no client of another test."""
     monkeypatch.setattr(discovery, "REFRESH_SECONDS", 0.002)
-    monkeypatch.setattr(idle_engines, "ROUND_SECONDS", 0.0005)
+    monkeypatch.setattr(idle_engines, "next_beat", lambda now, _: now + 0.0005)
     monkeypatch.setattr(idle_engines, "_by_process", {})
 
 
@@ -269,7 +269,8 @@ client.get("k")
 print(signal.sigwait([signal.SIGTERM]) == signal.SIGTERM)
 """
 EXITS_DURING_A_PUMP = """
-idle_engines.ROUND_SECONDS = 60
+idle_engines.JOIN_SECONDS = 60
+idle_engines.next_beat = lambda now, _: now + 60
 client.get("k")
 is_pumping = threading.Event()
 

@@ -16,6 +16,8 @@ import { type Method, methods } from "./methods";
 import { Kind } from "./wire";
 
 const BEAT_MILLISECONDS = 1000;
+/** All clients beat at multiples of this time of the wall clock, so that a member can serve their checks in groups. */
+const GRID_MILLISECONDS = 250;
 /** The beats without a proof after which a check is sent. Also the beats from one search for a member to the next. */
 const CHECK_BEATS = 2;
 /** The beats after which a member that has not passed a check is left. An election takes less. */
@@ -60,7 +62,7 @@ export class Health {
   /** Starts the beats, unless they have been started. Returns whether it did. */
   start(): boolean {
     if (this.#timer || this.#isStopped) return false;
-    this.#timer = setInterval(() => this.#beat(), BEAT_MILLISECONDS).unref();
+    this.#scheduleBeat();
     return true;
   }
 
@@ -72,7 +74,7 @@ export class Health {
 
   stop(): void {
     this.#isStopped = true;
-    clearInterval(this.#timer);
+    clearTimeout(this.#timer);
     this.state.close();
   }
 
@@ -96,7 +98,14 @@ export class Health {
     return this.calls.current ?? this.spare.current;
   }
 
+  #scheduleBeat(): void {
+    const now = Date.now();
+    const next = Math.round((now + BEAT_MILLISECONDS) / GRID_MILLISECONDS) * GRID_MILLISECONDS;
+    this.#timer = setTimeout(() => this.#beat(), next - now).unref();
+  }
+
   #beat(): void {
+    this.#scheduleBeat();
     this.#silentBeats++;
     if (this.calls.current) this.spare.current?.connection.close("the calls have a connection");
     if (this.#checks) this.#leaveIfOverdue(this.#checks);

@@ -2,6 +2,7 @@ package io.kvorum;
 
 import com.google.protobuf.InvalidProtocolBufferException;
 import io.kvorum.proto.RangeRequest;
+import java.util.concurrent.TimeUnit;
 
 /**
  * Decides whether a client is connected (docs/internals/protocol.md, "Connection state").
@@ -10,6 +11,9 @@ import io.kvorum.proto.RangeRequest;
  * check. Time is counted in beats of a second, so that a pause of this process is not held against the cluster.
  */
 final class Health {
+    private static final long BEAT_MILLIS = 1000;
+    /** All clients beat at multiples of this time of the wall clock, so that a member serves their checks in groups. */
+    private static final long GRID_MILLIS = 250;
     /** The beats without a proof after which a check is sent. Also the beats from one search to the next. */
     private static final int CHECK_BEATS = 2;
     /** The beats after which a member that has not passed a check is left. An election takes less. */
@@ -62,8 +66,14 @@ final class Health {
     void start() {
         if (!started) {
             started = true;
-            loop.after(Loop.SECOND, this::beat);
+            scheduleBeat();
         }
+    }
+
+    private void scheduleBeat() {
+        long now = System.currentTimeMillis();
+        long next = (now + BEAT_MILLIS + GRID_MILLIS / 2) / GRID_MILLIS * GRID_MILLIS;
+        loop.after(TimeUnit.MILLISECONDS.toNanos(next - now), this::beat);
     }
 
     private void reconnect() {
@@ -72,7 +82,7 @@ final class Health {
     }
 
     private void beat() {
-        loop.after(Loop.SECOND, this::beat);
+        scheduleBeat();
         silentBeats++;
         checkedBeats++;
         dialBeats = Math.max(0, dialBeats - 1);
