@@ -2,6 +2,7 @@
 
 READY=1      the node serves. `systemctl start` returns now
 WATCHDOG=1   none of its processes hangs. If this is not sent within WatchdogSec, systemd restarts the node
+STATUS=...   the node waits for disk space, or no longer does (cluster/startup/space_wait.py)
 STOPPING=1   the node is shutting down
 """
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from cluster.runtime import log
+from cluster.runtime import log, systemd
 from cluster.runtime.exits import lacks_space
 
 PAUSE_SECONDS = 1.0
+WAITING = "waiting for disk space"
+"""The start of the unit's status during a wait. The installer and the playbook fail as soon as they see it."""
 
 
 def retry[Result](step: Callable[[], Result], is_stopping: Callable[[], bool] = lambda: False) -> Result:
@@ -18,11 +20,18 @@ def retry[Result](step: Callable[[], Result], is_stopping: Callable[[], bool] = 
     of space once the node `is_stopping`.
     """
     waiting = log.RateLimited()
+    has_waited = False
     while True:
         try:
-            return step()
+            result = step()
         except Exception as error:
             if not lacks_space(error) or is_stopping():
                 raise
-            waiting.warn(f"waiting for disk space: {error}")
+            waiting.warn(f"{WAITING}: {error}")
+            systemd.notify(f"STATUS={WAITING}")
+            has_waited = True
+        else:
+            if has_waited:
+                systemd.notify("STATUS=")
+            return result
         time.sleep(PAUSE_SECONDS)

@@ -10,24 +10,32 @@ from pathlib import Path
 
 import pytest
 
+from cluster.startup import space_wait
+
 ROOT = Path(__file__).parents[2]
 EDIT = "Environment=KVORUM_LOG_LEVEL=debug"
 
 
-def upgrade(directory, settings, *, restart="force", edit="", file="kvorum.toml"):
-    """Run the script for a unit with the further line `edit`, whose node reads `file`. kvorum.toml has `settings`."""
+def upgrade(directory, settings, *, restart="force", edit="", file="kvorum.toml", start="true"):
+    """Run the script for a unit with the further line `edit`, whose node reads `file`. kvorum.toml has `settings`.
+
+    The command `start` stands for the member's start. Meanwhile, the unit's status is the content of the file `status`.
+    """
     script = (ROOT / "ops/installer/restart").read_text()
     files = {
         "restart": re.sub(r"/(etc|run|var/lib|opt)/kvorum", rf"{directory}\g<0>", script),
         "etc/kvorum/kvorum.toml": settings,
         "opt/kvorum/bin/kvorum": f'#!/bin/sh\ntouch checked; exec "{sys.executable}" -m cluster.cli.main "$@"',
+        "status": "",
         "systemctl": f"""#!/bin/sh
             case "$1 $2" in
                 cat*) cat "{ROOT}/ops/systemd/kvorum.service"; echo "{edit}" ;;
                 show*ExecStart) echo "ExecStart={{ argv[]=node --config-file {directory}/etc/kvorum/{file} ; }}" ;;
+                show*InvocationID) echo {directory}/restarted* ;;
+                show*StatusText) cat {directory}/status ;;
                 show*) echo {os.getpid()} ;;
                 is-active*) echo active ;;
-                restart*) touch {directory}/restarted ;;
+                restart*) cd {directory}; touch restarted; {start} ;;
             esac""",
     }
     for name, text in files.items():
@@ -72,3 +80,13 @@ def test_under_dpkg_the_way_back_is_the_earlier_package(tmp_path, monkeypatch):
     monkeypatch.setenv("DPKG_MAINTSCRIPT_PACKAGE", "kvorum")
     done = upgrade(tmp_path, 'compatible-with = "0.5"')
     assert "go back with `dpkg -i` and the earlier package" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("start", "cause"), [("false", ""), (f"echo {space_wait.WAITING} > status; sleep infinity", space_wait.WAITING)]
+)
+def test_a_member_that_exits_or_lacks_space_fails_the_upgrade_at_once(tmp_path, start, cause):
+    done = upgrade(tmp_path, f'data-dir = "{tmp_path}/var/lib/kvorum/data"', start=start)
+    assert done.returncode == 1
+    assert re.search(f"{cause}.*does not serve after its restart", done.stderr, re.DOTALL)
+    assert (tmp_path / "var/lib/kvorum/.restarting").exists()

@@ -15,6 +15,7 @@ from cluster.cli import running_node
 from cluster.cli.main import main
 from cluster.datadir.files import REFUSED
 from cluster.datadir.own_log import OwnLog
+from cluster.startup import space_wait
 
 COLLECTION = "ansible_collections.kvorum.cluster"
 
@@ -86,3 +87,13 @@ def test_a_member_is_restarted_although_the_new_release_refuses_its_former_file(
         monkeypatch.setattr(member, name, value)
     member.restart({"wait_seconds": 0}, {"guarded": True})
     assert commands == [("systemctl", "stop", member.MEMBER)]
+
+
+def test_a_member_that_waits_for_disk_space_fails_its_start_at_once(facts, monkeypatch):
+    member = importlib.import_module(f"{facts.__package__}.member")
+    unit = {"ActiveState": "activating", "StatusText": space_wait.WAITING}
+    monkeypatch.setattr(member, "units", lambda name: {name: unit})
+    monkeypatch.setattr(member, "run", lambda *_: "")
+    monkeypatch.setattr(member, "log", lambda _: "")
+    with pytest.raises(member.Failure, match=space_wait.WAITING):
+        member.start({"wait_seconds": 30}, {"quorum": True})

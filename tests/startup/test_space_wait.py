@@ -9,6 +9,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from cluster.datadir.unusable import UnusableDataDir, cannot_write
+from cluster.runtime import systemd
 from cluster.runtime.exits import Exit
 from cluster.startup import launcher, space_wait
 
@@ -29,6 +30,14 @@ def failure(number):
 def test_a_step_is_repeated_until_there_is_space(number, capfd):
     assert space_wait.retry(Mock(side_effect=[failure(number), failure(number), "done"])) == "done"
     assert capfd.readouterr().err.count("waiting for disk space: cannot write member.json") == 1
+
+
+@pytest.mark.parametrize(("failures", "states"), [(0, []), (1, ["STATUS=waiting for disk space", "STATUS="])])
+def test_systemd_has_the_status_only_during_a_wait(failures, states, monkeypatch):
+    notified = []
+    monkeypatch.setattr(systemd, "notify", notified.append)
+    space_wait.retry(Mock(side_effect=[*[failure(errno.ENOSPC)] * failures, "done"]))
+    assert notified == states
 
 
 @pytest.mark.parametrize(

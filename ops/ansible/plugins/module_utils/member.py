@@ -28,6 +28,8 @@ Json = dict[str, Any]
 _ACCESS = f"/etc/systemd/system/{MEMBER}.d/deploy.conf"
 _RESTARTS_MAX = 10
 """A member that exits this often while it is awaited will not return."""
+_LACKS_SPACE = "waiting for disk space"
+"""The unit's status while it does so (cluster/startup/space_wait.py)."""
 
 
 def check(step: Json, *program: str, flags: Sequence[str] = ()) -> None:
@@ -79,6 +81,8 @@ def start(request: Json, step: Json) -> None:
             raise Failure(f"the member has exited.\n{log(MEMBER)}")
         if int(unit.get("NRestarts", 0)) >= restarts + _RESTARTS_MAX:
             raise Failure(f"the member keeps exiting.\n{log(MEMBER)}")
+        if unit["ActiveState"] == "activating" and unit.get("StatusText") == _LACKS_SPACE:
+            raise Failure(f"the member is {_LACKS_SPACE}, and starts by itself when there is some.\n{log(MEMBER)}")
         if unit["ActiveState"] == "active" or not step["quorum"]:
             answer = call(request, {"kind": "View", "users": []})
             if "view" in answer or ("alone" in answer and not step["quorum"]):

@@ -104,7 +104,7 @@ def sync(directory: str) -> None:
 def units(*names: str) -> dict[str, dict[str, str]]:
     """The properties of these units."""
     wanted = "LoadState,ActiveState,SubState,Result,NRestarts,UnitFileState,ExecMainStatus"
-    wanted += ",ExecStart,Environment,EnvironmentFiles,ControlGroup,MainPID"
+    wanted += ",ExecStart,Environment,EnvironmentFiles,ControlGroup,MainPID,StatusText"
     blocks = attempt("systemctl", "show", f"--property={wanted}", *names).stdout.split("\n\n")
     found = [dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in blocks]
     return {name: found[index] if index < len(found) else {} for index, name in enumerate(names)}
