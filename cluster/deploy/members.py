@@ -301,11 +301,16 @@ def _voters(site: Site) -> list[Member]:
     return [member for member in site.members if not member.is_learner]
 
 
+def _is_up(site: Site, member: Member) -> bool:
+    """Whether the member serves. One outside the inventory counts as up if its peer port accepts connections."""
+    if member in site.strangers:
+        return member.listening
+    return any(one.serves and one.member == member for one in site.machines)
+
+
 def _has_quorum(site: Site, voters: list[Member], without: Member | None = None) -> bool:
-    """Whether a majority of `voters` is up, not counting the member `without`. A member outside the inventory counts
-    as up if its peer port accepts connections."""
-    up = [one.member for one in site.machines if one.serves] + [one for one in site.strangers if one.listening]
-    return 2 * sum(member in up and member != without for member in voters) > len(voters)
+    """Whether a majority of `voters` is up, not counting the member `without`."""
+    return 2 * sum(_is_up(site, member) and member != without for member in voters) > len(voters)
 
 
 def change_membership(site: Site) -> Iterator[Step]:
@@ -344,9 +349,17 @@ def change_membership(site: Site) -> Iterator[Step]:
 
 
 def _remove(site: Site, caller: str, member: Member) -> Step:
-    if not _has_quorum(site, [voter for voter in _voters(site) if voter != member]):
+    """The step that removes a member. Raises Refusal if too few of the other voters are up.
+
+    Without the leader, the others need links among themselves, which `can-stop` checks. It counts the quorum from
+    before the removal, so it would refuse a safe one if a single voter remains, or if one is down.
+    """
+    others = [voter for voter in _voters(site) if voter != member]
+    if not _has_quorum(site, others):
         raise Refusal(f"without {_label(member)}, too few members would run for a quorum: bring the others back first")
-    return Remove(caller, f"remove the member {_label(member)}", member.id)
+    leads = site.view is not None and site.view.leader == member.id
+    guarded = leads and len(others) > 1 and all(_is_up(site, voter) for voter in others)
+    return Remove(caller, f"remove the member {_label(member)}", member.id, guarded)
 
 
 def set_aside(machine: Machine) -> Step:

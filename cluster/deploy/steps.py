@@ -231,7 +231,10 @@ class Promote(Step):
 
 @dataclass(frozen=True)
 class Remove(Step):
+    """Remove a member. If `guarded`, first wait while `kvorumctl member can-stop` says that the quorum needs it."""
+
     member: str
+    guarded: bool = False
 
 
 @dataclass(frozen=True)

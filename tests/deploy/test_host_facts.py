@@ -1,5 +1,6 @@
 """What the playbook's module (ops/ansible/plugins/module_utils/) does with the files of a host."""
 
+import contextlib
 import importlib
 import json
 import os
@@ -16,6 +17,7 @@ from cluster.cli.main import main
 from cluster.datadir.files import REFUSED
 from cluster.datadir.own_log import OwnLog
 from cluster.startup import space_wait
+from kvorum._shared.overview.quorum import Answer
 
 COLLECTION = "ansible_collections.kvorum.cluster"
 
@@ -97,3 +99,16 @@ def test_a_member_that_waits_for_disk_space_fails_its_start_at_once(facts, monke
     monkeypatch.setattr(member, "log", lambda _: "")
     with pytest.raises(member.Failure, match=space_wait.WAITING):
         member.start({"wait_seconds": 30}, {"quorum": True})
+
+
+@pytest.mark.parametrize("answer", [Answer.YES, Answer.UNKNOWN, Answer.NO])
+def test_a_guarded_removal_fails_only_if_the_quorum_needs_the_member(facts, monkeypatch, answer):
+    steps = importlib.import_module(f"{facts.__package__}.steps")
+    calls = []
+    monkeypatch.setattr(steps, "attempt", lambda *words: subprocess.CompletedProcess(words, answer, "the links", ""))
+    monkeypatch.setattr(steps, "ctl_variables", lambda _: {})
+    monkeypatch.setattr(steps, "call", lambda _, step: calls.append(step["kind"]) or {})
+    step = {"kind": "Remove", "says": "remove it", "remedy": "", "member": "1", "guarded": True}
+    with pytest.raises(steps.Failure, match="the links") if answer is Answer.NO else contextlib.nullcontext():
+        steps.execute({"steps": [step], "wait_seconds": 0})
+    assert calls == ([] if answer is Answer.NO else ["Remove"])

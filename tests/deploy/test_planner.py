@@ -1,6 +1,7 @@
 """What the planner does and refuses, on the model of tests/deploy/world.py."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -9,7 +10,7 @@ from cluster.deploy import settings
 from cluster.deploy.curve_keys import public_file
 from cluster.deploy.facts import CONFIG, Data, Unit
 from cluster.deploy.inventory import CLIENTS_CA, PEER_CA, Host, Supplied
-from cluster.deploy.steps import File
+from cluster.deploy.steps import File, Remove
 from cluster.deploy.trust import anchor, parsed
 from tests.deploy.world import DAY, World, refused, restarts
 
@@ -140,6 +141,17 @@ def test_a_removal_needs_the_flag(world):
     assert changes == ["add", "promote", "remove"]
     assert not world.file("h2", "clients/deploy-member-h1.key")
     assert "10.0.0.1" not in world.credentials()["env"]
+
+
+@pytest.mark.parametrize(("removed", "guards"), [(("h1",), [False]), (("h3",), [True]), (("h1", "h3"), [False, False])])
+def test_the_leaders_removal_is_guarded_if_the_others_need_links(world, removed, guards, monkeypatch):
+    leader = next(id for id, alias in world.members().items() if alias == "h3")
+    world.view = replace(world.view, leader=leader)
+    world.want(hosts=tuple(host for host in world.inventory.hosts if host.alias not in removed))
+    monkeypatch.setattr(world, "execute", execute := Mock(wraps=world.execute))
+    world.run(remove=removed)
+    executed = [call.args[0] for call in execute.call_args_list]
+    assert [step.guarded for step in executed if isinstance(step, Remove)] == guards
 
 
 def test_a_member_without_its_data_needs_the_flag(world):

@@ -27,6 +27,8 @@ _RELOAD_SECONDS = 2.0
 """A member reads changed keys within this time."""
 _SETTLE_SECONDS = 2.0
 """A service with wrong settings usually exits within this time."""
+_QUORUM_NEEDS_IT = 10
+"""An exit code of `kvorumctl member can-stop`."""
 
 
 def execute(request: Json) -> str:
@@ -62,6 +64,19 @@ def _write(request: Json, step: Json) -> None:
 def _call(request: Json, step: Json) -> None:
     if error := call(request, step).get("error"):
         raise Failure(error)
+
+
+def _remove(request: Json, step: Json) -> None:
+    """Only a clear no prevents the removal: members whose native ports are on loopback cannot be surveyed."""
+    deadline = time.monotonic() + request["wait_seconds"]
+    while step["guarded"]:
+        done = attempt(f"{BIN}/kvorumctl", "member", "can-stop", step["member"], **ctl_variables(request))
+        if done.returncode != _QUORUM_NEEDS_IT:
+            break
+        if time.monotonic() > deadline:
+            raise Failure(f"it stays a member: {done.stdout.strip()}")
+        time.sleep(1)
+    _call(request, step)
 
 
 def _greet(request: Json, step: Json) -> str:
@@ -109,7 +124,8 @@ _STEPS: dict[str, Callable[[Json, Json], str | None]] = {
     "StartEtcd": etcd.start,
     "CheckPorts": lambda request, step: ports.require(step["urls"], listening=True),
     "Force": recovery.force,
-    **dict.fromkeys(("AddLearner", "Promote", "Remove", "SetUser", "EnableAuth", "CheckWrite"), _call),
+    "Remove": _remove,
+    **dict.fromkeys(("AddLearner", "Promote", "SetUser", "EnableAuth", "CheckWrite"), _call),
     "Greet": _greet,
     "InstallFromDebian": _install_from_debian,
     "Serve": _serve,
