@@ -23,7 +23,18 @@ _OF_SETTINGS = ("kvorum_settings", "kvorum_host_settings")
 def check(alias: str, variables: Mapping[str, Any]) -> None:
     """Raise Refusal if a variable of the host `alias`, or anything in it, is empty and must not be."""
     for path in _empty_paths(variables, ()):
-        raise Refusal(f"{alias}: {'.'.join(path)} has an empty value: fill it in, or remove it")
+        raise Refusal(f"{alias}: {'.'.join(path)} has an empty value: fill it in, or remove it{_alternative(path)}")
+
+
+def _alternative(path: tuple[str, ...]) -> str:
+    """A sentence on how to write what an empty value at `path` may be meant to say, or ""."""
+    match path:
+        case ("kvorum_users", _, _):
+            return '. For all keys, write {literal: ""}'
+        case ("kvorum_backup_agent",):
+            return ". For no agent, write false"
+        case _:
+            return ""
 
 
 def _empty_paths(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, ...]]:

@@ -110,6 +110,13 @@ def test_all_keys_are_granted_only_by_a_literal_prefix(deployed):
     assert list(playbook.view.roles["shop"]) == ["read "]
 
 
+@pytest.mark.parametrize(
+    ("place", "advice"), [(("kvorum_users", "shop", "read"), '{literal: ""}'), (("kvorum_backup_agent",), "false")]
+)
+def test_a_refusal_says_how_to_write_all_keys_or_no_agent(deployed, place, advice):
+    assert_refused(with_value(deployed, place, ""), f"write {advice}")
+
+
 @pytest.mark.parametrize("words", [",", "h3,"])
 def test_an_empty_item_of_an_option_is_refused(deployed, words):
     copy.deepcopy(deployed).refuses(f"REMOVE={words}", "kvorum_remove has an empty value")
