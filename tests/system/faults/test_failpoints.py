@@ -37,6 +37,8 @@ from tests.system.harness.load import Load
 from tests.system.harness.verdict import Judge, contents_of, head, retry
 
 PROVOKED = {"applyBeforeSweep", *(point for point, process in POINTS.items() if process == "supervisor")}
+QUICK = ("raftAfterSave", "applyAfterCommit", "applyBeforeSweep", "watchBeforeSend", "supervisor.before_spawn")
+"""The crashes of `make integration`: one for each process, and one in background work."""
 SLEEP_MS = 1200
 SEGMENT_BYTES = 4 << 20
 
@@ -92,13 +94,15 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
 
 
 @pytest.mark.parametrize(
-    ("roles", "pause"),
+    ("point", "roles", "pause"),
     [
-        pytest.param(["leader"], 0.05, id="leader"),
-        pytest.param(["leader", "follower"], 0.01, id="both", marks=pytest.mark.soak),
+        *(pytest.param(point, ["leader"], 0.05, id=f"{point}-leader") for point in QUICK),
+        *(
+            pytest.param(point, ["leader", "follower"], 0.01, id=f"{point}-both", marks=pytest.mark.soak)
+            for point in STRUCK
+        ),
     ],
 )
-@pytest.mark.parametrize("point", STRUCK)
 def test_a_crash_exactly_here_loses_nothing(shared: SharedCluster, point: str, roles: list[str], pause: float) -> None:
     """The process dies in the middle of its work, and again after each restart until the failpoint is disarmed."""
     cluster, process = shared.cluster, POINTS[point]

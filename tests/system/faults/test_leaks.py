@@ -96,8 +96,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
         yield pair
 
 
-@counts(72, 300)
-def test_backups(cluster: Pair, count: int) -> None:
+@pytest.mark.soak
+def test_backups(cluster: Pair) -> None:
     """Each begins with another number of clients, so its pipe has another descriptor. Most are cancelled."""
     client = Lone(Dealer(*cluster.endpoint(0).split(":"), queue_offline=True))
 
@@ -124,7 +124,7 @@ def test_backups(cluster: Pair, count: int) -> None:
             assert not call(pb.SnapshotRequest(snapshot=id, hold=True)).status  # takes a turn, which starts the export
             assert not call(pb.SnapshotRequest(snapshot=id), pb.SnapshotRequest(snapshot=id, cancel=True)).status
 
-    expect_flat(cluster, back_up, count)
+    expect_flat(cluster, back_up, 300)
 
 
 @counts(4, 100)

@@ -343,9 +343,8 @@ def test_a_process_that_keeps_dying_is_restarted_with_growing_pauses(trio: Failp
 
 
 @pytest.mark.alone
-@pytest.mark.soak(except_for=["1"])
-@pytest.mark.parametrize("seconds", [1, 3])
-def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster, seconds: int) -> None:
+@pytest.mark.soak
+def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster) -> None:
     """T14: a large range must not delay heartbeats (raft sends them) or small requests (the range is read in
     slices)."""
     leader = trio.leader()
@@ -358,7 +357,7 @@ def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster, secon
         for thread in threads:
             thread.start()
         slowest, since = 0.0, time.monotonic()
-        while time.monotonic() - since < (seconds if min(read) >= 2 else 3):
+        while time.monotonic() - since < 3:
             began = time.monotonic()
             client.put("small", "one")
             slowest = max(slowest, time.monotonic() - began)
