@@ -95,6 +95,7 @@ def test_a_crash_at_each_step(step, loses_disk):
             hosts.empty(host)
 
 
+@pytest.mark.soak
 @SEEDS
 def test_two_empty_members_of_five_are_replaced(seed):
     with cluster(seed, 5) as (run, hosts):
@@ -132,6 +133,7 @@ def test_the_checks_find_a_cluster_that_a_majority_founds(monkeypatch):
         lose_a_majority(run, hosts)
 
 
+@pytest.mark.soak
 @SEEDS
 def test_a_partition_delays_the_replacement(seed):
     with cluster(seed) as (run, hosts):

@@ -25,11 +25,8 @@ pytestmark = pytest.mark.integration
 FIXED = (
     "SkipsTheLogCheck",
     "CountsItselfBeforeTheSync",
-    "SaysDurableTooEarly",
-    "ChangesAtAppend",
     "AnswersBeforeTheCommit",
     "ReadsWithoutAsking",
-    "HasNoHighWaterMark",
     "WaitsForLearners",
     "PassesOnLateReplies",
     "RefusesWhatItSent",
@@ -44,14 +41,9 @@ FIXED = (
     "ForgetsItsAlarms",
     "EndsTooEarly",
     "DoesNotDetach",
-    "GrantsOverTheLiving",
     "DoesNotDeduplicate",
     "AppliesAcknowledgedIds",
-    "RecreatesEndedSessions",
-    "DoesNotRecordErrors",
-    "KeepsResultsInMemory",
     "TearsRevisions",
-    "ResumesTooLate",
 )
 """The mutants of `make integration`: quick ones for each kind of check. `make soak` runs the others."""
 

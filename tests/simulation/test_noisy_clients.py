@@ -109,6 +109,15 @@ class Cluster:
         return self.turns - turns, self.rows - rows
 
 
+@pytest.mark.soak(
+    except_for=[
+        "lists-many",
+        "newest key-the polite client's",
+        "sorted lists-one",
+        "read-only transactions-one",
+        "sorting writes-one",
+    ]
+)
 @pytest.mark.integration
 @pytest.mark.parametrize("connections", ["the polite client's", "one", "many"])
 @pytest.mark.parametrize("noise", NOISE)

@@ -81,6 +81,7 @@ def _others(run: Run, node: Node) -> list[int]:
     return [id for id in run.nodes if id != node.id]
 
 
+@pytest.mark.soak
 @SEEDS
 def test_a_calm_cluster_elects_one_leader_and_keeps_it(seed: int) -> None:
     """Without faults there is no second election in half a minute."""

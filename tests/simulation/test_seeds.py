@@ -238,7 +238,7 @@ def test_a_seed_does_not_depend_on_the_hash_seed() -> None:
     assert output[0] == output[1] == output[2]
 
 
-@pytest.mark.integration
+@pytest.mark.soak
 def test_a_failing_seed_prints_the_command_that_repeats_it(capsys: pytest.CaptureFixture[str]) -> None:
     """The repeated run fails in the same way, at the same microsecond."""
     assert main(["--seeds", "0:2", "--mutant", "HasNoHighWaterMark"]) == 1

@@ -176,6 +176,7 @@ def test_every_combination(size):
     assert sweep(list(memberships([size])), [merged(parts) for parts in product(*SIGNS)])
 
 
+@pytest.mark.soak(except_for=["(3, 0)"])
 @pytest.mark.integration
 @pytest.mark.parametrize("size", [(3, 0), (2, 1), (4, 0)], ids=str)
 def test_every_response_in_a_larger_cluster(size):

@@ -29,6 +29,13 @@ SCENARIOS = {
 }
 
 
+@pytest.mark.soak(
+    except_for=[
+        "a reset on a narrow link",
+        "a backlog without a fault",
+        "a refusal that moves a backlog to the return path",
+    ]
+)
 @pytest.mark.integration
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_scenario(name):
@@ -128,6 +135,7 @@ def test_the_judge_finds_offers_on_a_full_link(monkeypatch):
         check_overload(calls, calls)
 
 
+@pytest.mark.soak(except_for=["30-49"])
 @pytest.mark.integration
 @pytest.mark.parametrize(("callers", "delay_ms"), [(1, 25), (30, 25), (30, 49), (30, 130)])
 def test_a_put_at_a_distant_follower_takes_one_round_trip(callers, delay_ms):

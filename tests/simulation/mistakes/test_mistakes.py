@@ -34,12 +34,22 @@ SCRIPTS = {
 }
 
 
+@pytest.mark.soak(
+    except_for=[
+        "a founder that has moved loses its disk",
+        "all machines are rolled back",
+        "the token is taken back",
+        "a follower gets an old WAL",
+        "a new token replaces the cluster host after host",
+    ]
+)
 @pytest.mark.integration
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_script(name):
     run(SCRIPTS[name])
 
 
+@pytest.mark.soak(except_every=4)
 @pytest.mark.integration
 @pytest.mark.parametrize("past", ["wait 0", "update n1; wait 2"])
 @pytest.mark.parametrize("token", ["", "token"])
@@ -68,6 +78,7 @@ def test_a_member_whose_entries_were_overwritten_stays_stopped():
     assert world.seen["remedy_add_again"] == 1
 
 
+@pytest.mark.soak(except_for=["0"])
 @pytest.mark.integration
 @pytest.mark.parametrize("seed", range(3))
 def test_a_few_seeds(seed):

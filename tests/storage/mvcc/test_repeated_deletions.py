@@ -142,6 +142,7 @@ def costs(shape, runs, settled):
     return found
 
 
+@pytest.mark.soak(except_every=3)
 @pytest.mark.integration
 @pytest.mark.parametrize("settled", [True, False])
 @pytest.mark.parametrize("shape", SHAPES)
