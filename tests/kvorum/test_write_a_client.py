@@ -98,6 +98,7 @@ def test_the_client_puts_gets_holds_a_lease_and_watches(program: list[str], clus
         assert client.get("minimal/greeting") == (None, None)
 
 
+@pytest.mark.soak(except_for=["go"])
 @pytest.mark.integration
 def test_the_client_works_while_the_first_listed_member_is_down(program: list[str], tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:

@@ -63,7 +63,7 @@ def test_founder_and_added_member(tmp_path: Path, release: str, kill: bool) -> N
         go_back_and_forth(cluster, release, kill=kill)
 
 
-@pytest.mark.soak(except_for=["newest-stopped"])
+@pytest.mark.soak
 @pytest.mark.parametrize("kill", [True, False], ids=["killed", "stopped"])
 @each_release
 def test_restored_member(tmp_path: Path, release: str, kill: bool) -> None:

@@ -24,6 +24,8 @@ from tests.releases.archives import FIRST, RELEASES, WITH_SESSIONS
 from tests.releases.contents import call
 from tests.system.harness.cluster import ROOT, SMALL_SEGMENTS, Cluster, eventually
 
+NEWEST = trees.NEWEST[:7]
+
 
 class Upgraded(Cluster):
     def healthy(self, node: int) -> bool:
@@ -61,7 +63,7 @@ def expect_recorded(cluster: Cluster, node: int, release: str, name: str) -> Non
 
 
 @pytest.mark.integration
-@pytest.mark.soak(except_for=[trees.NEWEST[:7]])
+@pytest.mark.soak(except_for=[NEWEST])
 @pytest.mark.parametrize("release", RELEASES)
 def test_killed_cluster_keeps_its_data(tmp_path: Path, release: str) -> None:
     """This is the upgrade with all members stopped."""
@@ -93,6 +95,7 @@ def test_stopped_member_with_a_separate_wal_and_store_keeps_its_data(tmp_path: P
             assert ("the WAL from format 1 to" in cluster.log(0)) == (release == FIRST)
 
 
+@pytest.mark.soak(except_for=[FIRST, NEWEST])
 @pytest.mark.integration
 @pytest.mark.parametrize("release", RELEASES)
 def test_snapshot_restores(tmp_path: Path, release: str) -> None:
@@ -109,12 +112,10 @@ def test_snapshot_restores(tmp_path: Path, release: str) -> None:
             assert contents.data(cluster, 0) == archives.expected(release, "stopped")["data"] | left_out
 
 
+@pytest.mark.soak(except_for=["encrypted-data-c5716aa", f"plain-data-{NEWEST}"])
 @pytest.mark.integration
 @pytest.mark.parametrize("release", WITH_SESSIONS)
-@pytest.mark.parametrize(
-    ("kind", "point"),
-    [("plain", "data"), ("encrypted", "data"), pytest.param("encrypted", "middle", marks=pytest.mark.soak)],
-)
+@pytest.mark.parametrize(("kind", "point"), [("plain", "data"), ("encrypted", "data"), ("encrypted", "middle")])
 def test_backup_archive_restores(tmp_path: Path, release: str, kind: str, point: str) -> None:
     old, expected = tmp_path / "old", archives.expected(release, "backup")[point]
     archives.unpack(release, "backup", old)
@@ -129,7 +130,7 @@ def test_backup_archive_restores(tmp_path: Path, release: str, kind: str, point:
 @pytest.mark.integration
 @pytest.mark.parametrize(("name", "source"), [("stopped", "backup/snapshot.db"), ("backup", "plain")])
 def test_restore_for_a_release_before_compression_is_refused(tmp_path: Path, name: str, source: str) -> None:
-    archives.unpack(trees.NEWEST[:7], name, tmp_path / "old", whole_segments=False)
+    archives.unpack(NEWEST, name, tmp_path / "old", whole_segments=False)
     arguments = ["snapshot", "restore", f"old/{source}", "--data-dir=data", "--compatible-with=0.5"]
     command = [*trees.python(ROOT), "-m", "cluster.cli.main", *arguments]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)

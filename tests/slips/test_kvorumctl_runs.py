@@ -154,7 +154,7 @@ def test_a_secret_in_place_of_its_path_is_not_printed(new_world, path, option):
     assert KEY not in (out + err).decode()
 
 
-@pytest.mark.soak(except_for=[f"{path}-SIGTERM" for path in ("import", "snapshot save", "lock")])
+@pytest.mark.soak(except_for=["import-SIGTERM", "snapshot save-SIGTERM"])
 @each_signal
 @pytest.mark.parametrize("path", FINITE)
 def test_a_signal_at_each_point(new_world, path, number):

@@ -80,6 +80,7 @@ def test_an_empty_variable_is_refused(deployed, place):
         assert_refused(with_value(deployed, place, value), place[-1])
 
 
+@pytest.mark.soak(except_for=["kvorum_settings"])
 @pytest.mark.parametrize("variable", ["kvorum_settings", "kvorum_host_settings"])
 def test_an_empty_setting_is_refused(deployed, variable):
     playbook = copy.deepcopy(deployed)
