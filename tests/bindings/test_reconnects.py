@@ -38,6 +38,7 @@ def dropping_packets(cluster, victim):
         network.heal()
 
 
+@pytest.mark.soak(except_for=["frozen"])
 @pytest.mark.alone
 @pytest.mark.parametrize("fault", [frozen, dropping_packets])
 def test_c21_calls_watches_holders_and_waiters_leave_a_silent_member(route, cluster, connect, prefix, fault):

@@ -101,7 +101,7 @@ def test_minimum_and_maximum(client: kvorum.Client) -> None:
 
 
 @pytest.mark.alone
-@pytest.mark.soak(except_for=["apply", "raft"])
+@pytest.mark.soak(except_for=["raft"])
 @pytest.mark.parametrize("process", ["apply", "raft", "all"])
 def test_no_lease_is_lost_or_stays_after_the_leader_has_died(trio: Cluster, process: str) -> None:
     """After the death of the leader, or of its apply process, every lease gets its whole time again."""

@@ -433,6 +433,7 @@ def test_one_holder_at_a_time_although_some_clients_give_up(three: list[Client])
     waits(three[0], b"many/", 0)
 
 
+@pytest.mark.soak(except_for=["lock"])
 @pytest.mark.parametrize("contend", [Client.lock, Client.campaign])
 def test_one_holder_at_a_time_although_calls_time_out_and_are_repeated(
     cluster: Cluster, three: list[Client], contend: Any

@@ -113,6 +113,7 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
         eventually(lambda: client.get("a", serializable=True)[0] == b"again", timeout=20, what="shown there, too")
 
 
+@pytest.mark.soak(except_for=["follower"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_member_whose_disk_hangs_renews_the_leases_of_its_clients(trio: Disks, role: str) -> None:
     """L9, for a client that knows no other member: one stream serves from before the fault until after it."""

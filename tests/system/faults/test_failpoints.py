@@ -122,7 +122,7 @@ def test_a_crash_exactly_here_loses_nothing(shared: SharedCluster, point: str, r
             shared.expect_service(load)
 
 
-@pytest.mark.soak(except_for=["raftBeforeSend", "applyBeforeCommit"])
+@pytest.mark.soak(except_for=["raftBeforeSend"])
 @pytest.mark.parametrize("point", [point for point in STRUCK if POINTS[point] != "supervisor"])
 def test_a_sleep_exactly_here_breaks_no_promise(shared: SharedCluster, point: str) -> None:
     """On the leader, for longer than an election. It continues in the middle of work that is no longer its own."""

@@ -127,7 +127,7 @@ def test_a_process_is_killed_on_each_node_in_turn(trio: Trio, process: str, node
 
 
 @pytest.mark.alone
-@pytest.mark.soak(except_for=["raft"])
+@pytest.mark.soak
 @pytest.mark.parametrize("process", ["raft", "apply", "watch"])
 def test_a_process_is_paused_for_longer_than_an_election(trio: Trio, process: str) -> None:
     """T6: a process that continues must not answer from its old state."""

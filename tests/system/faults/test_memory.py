@@ -53,6 +53,7 @@ def non_reading_connection(port: int) -> Iterator[socket.socket]:
         yield connection
 
 
+@pytest.mark.soak(except_for=["linearizable"])
 @pytest.mark.alone
 @pytest.mark.parametrize("serializable", [True, False], ids=["serializable", "linearizable"])
 def test_a_client_that_asks_for_everything_and_never_reads_costs_its_share(
@@ -93,6 +94,7 @@ def test_a_client_that_writes_and_never_reads_costs_its_share(cluster: Cluster) 
     eventually(lambda: cluster.metric(0, "kvorum_apply_held_bytes") < 1 << 20, timeout=80, what="memory released")
 
 
+@pytest.mark.soak
 @pytest.mark.alone
 def test_a_client_that_reads_late_gets_every_answer(cluster: Cluster) -> None:
     """Reads wait for their client and are neither refused nor lost. The answers have 320 MB."""
@@ -118,6 +120,7 @@ def test_a_client_that_reads_late_gets_every_answer(cluster: Cluster) -> None:
     assert sizes == {id: PIECES if id <= 30 else 1 for id in range(1, 231)}
 
 
+@pytest.mark.soak
 @pytest.mark.alone
 def test_a_watcher_that_never_reads_costs_a_queue_and_misses_nothing_when_it_does(cluster: Cluster) -> None:
     """T7: 32 MiB in values of 256 KiB, for a watcher that does not read, beside one that does. (A connection that

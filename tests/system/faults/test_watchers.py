@@ -100,6 +100,7 @@ def test_the_check_of_a_watcher_finds_errors() -> None:
     assert log([received[2:]], 0, since=4), "before it was asked for"
 
 
+@pytest.mark.soak
 def test_a_leader_that_is_cut_off_acknowledges_nothing_and_comes_back(network: Network, tmp_path: Path) -> None:
     """D5, D6, and the cut really works. After it a watch at the minority gets the events that it has missed."""
     with PartitionedCluster(tmp_path, network) as cluster:

@@ -188,7 +188,7 @@ def test_a_waiting_founder_follows_a_changed_list(tmp_path):
         cluster.close()
 
 
-@pytest.mark.soak(except_for=["new"])
+@pytest.mark.soak
 @pytest.mark.parametrize("state", ["new", "existing", "removed"])
 def test_a_refused_member_joins_after_it_was_removed_and_added(tmp_path, state):
     """Its failed start has left the old identity in the directory."""

@@ -178,7 +178,7 @@ POINTS = (
 )
 
 
-@pytest.mark.soak(except_for=["fetcher.piece", "journalAfterRestore", "replacement.install"])
+@pytest.mark.soak(except_for=["replacement.install"])
 @pytest.mark.parametrize("point", POINTS)
 def test_a_crash_exactly_here_leaves_a_member_that_catches_up(shared: FailpointCluster, point: str) -> None:
     cluster = shared

@@ -37,7 +37,7 @@ def test_a_directory_of_another_cluster_is_refused(tmp_path: Path) -> None:
         assert get(cluster, 0, "a") == "1", "and left as it was"
 
 
-@pytest.mark.soak(except_for=["all of it"])
+@pytest.mark.soak
 @pytest.mark.parametrize("lost", ["all of it", "the log"])
 def test_a_member_that_lost_its_log_is_refused(tmp_path: Path, lost: str) -> None:
     """Nodes 0 and 1 had entries that node 2 may lack. With the vote of an empty node 1, node 2 could lead without

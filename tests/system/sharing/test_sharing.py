@@ -81,13 +81,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 @pytest.mark.soak(
     except_for=[
         "import-beside-3-kb-native",
-        "sorting-beside-range-grpc",
         "untaken-branch-json",
-        "past-revision-native",
         "call-behind-slow-list-grpc",
         "many-listers-native",
         "cancelled-reads-grpc",
-        "slow-list-grpc",
         "unread-lists-native",
         "unread-events-native",
     ]
