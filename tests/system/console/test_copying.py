@@ -51,6 +51,7 @@ def test_a_prefix_without_its_separator_leads_to_the_folder(page, url, client):
     shows(page, "Copy 1 key?")
 
 
+@pytest.mark.soak
 def test_a_key_with_a_binary_name_is_copied(page, url, client):
     client.put(b"c/\xff", "1")
     page.goto(f"{url}key?key=c/%FF")

@@ -62,6 +62,7 @@ def test_old_members_count_only_while_they_run(tmp_path, ask):
         assert (old, "cannot ask node3 " in warning) == ("", True)
 
 
+@pytest.mark.soak
 def test_a_member_with_curve_is_asked_with_the_clusters_key(tmp_path, ask):
     (tmp_path / "cluster.key_secret").write_text(curve.generate()[1])
     (tmp_path / "clients").mkdir()
@@ -73,6 +74,7 @@ def test_a_member_with_curve_is_asked_with_the_clusters_key(tmp_path, ask):
         assert ask(cluster.data_dir(0), keys) == FOUND
 
 
+@pytest.mark.soak
 def test_a_member_whose_native_address_leads_elsewhere_is_asked_with_a_client_certificate(tmp_path, ask):
     secured = tls.mutual(TlsFiles(tmp_path / "tls"))
     with Cluster(tmp_path) as cluster:

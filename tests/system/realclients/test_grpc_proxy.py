@@ -92,6 +92,7 @@ def test_many_watchers_cost_the_cluster_one(cluster: Cluster, proxy: str) -> Non
             cluster.start(node)
 
 
+@pytest.mark.soak
 def test_a_gateway_passes_connections_on(cluster: Cluster, ports: PortBlock) -> None:
     """`etcd gateway`, which knows nothing of gRPC."""
     address = f"127.0.0.1:{ports.base}"

@@ -241,6 +241,7 @@ def test_sequences(tmp_path: Path, seeds: range) -> None:
     play_all(chosen(seeds), [tmp_path])
 
 
+@pytest.mark.soak
 def test_a_compaction_right_after_a_watch_of_the_past_without_events(tmp_path: Path) -> None:
     with (
         pair(tmp_path, nodes=1) as running,

@@ -151,7 +151,7 @@ def for_servers(files: TlsFiles) -> tuple[str, str]:
     return files.issue_named("server", usage=ExtendedKeyUsageOID.SERVER_AUTH)
 
 
-@pytest.mark.soak(except_for=["kubeadm", "Unix socket", "insecure"])
+@pytest.mark.soak(except_for=["kubeadm", "insecure"])
 @pytest.mark.parametrize("name", TABLE)
 def test_kvorum(name: str, tmp_path: Path) -> None:
     row = TABLE[name]
@@ -167,7 +167,7 @@ def test_kvorum(name: str, tmp_path: Path) -> None:
         assert (tmp_path / "data/kvorum-native.key").stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.soak(except_for=["kubeadm"])
+@pytest.mark.soak
 @pytest.mark.parametrize("name", TABLE)
 def test_etcd(name: str, tmp_path: Path) -> None:
     row = TABLE[name]
