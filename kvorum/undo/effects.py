@@ -20,6 +20,14 @@ ON CONFLICT (key) DO UPDATE SET
     is_mixed = is_mixed OR (after IS NOT excluded.before AND before IS NOT excluded.before),
     after = excluded.after
 """
+_ADD_MOVE = "REPLACE INTO moves VALUES (:new, coalesce((SELECT source FROM moves WHERE destination = :old), :old))"
+# A move counts if its destination has ended up with the content that its source had at first.
+_SELECT = """
+SELECT own.*, origin.key FROM effects AS own
+LEFT JOIN moves ON destination = own.key
+LEFT JOIN effects AS origin ON origin.key = source AND origin.before = own.after
+WHERE own.is_mixed OR own.before IS NOT own.after ORDER BY own.key
+"""
 
 
 class Effect(NamedTuple):
@@ -27,13 +35,14 @@ class Effect(NamedTuple):
 
     `before` and `after` are the key's content() before their first change and after their last, or None where the key
     does not exist. `is_mixed` is set if, between two of their changes, a revision that is not chosen has given the key
-    a content other than `before`.
+    a content other than `before`. `source` is the key from which they have moved `after` here, if that is known.
     """
 
     key: bytes
     before: bytes | None
     after: bytes | None
     is_mixed: bool
+    source: bytes | None
 
 
 def content(kv: pb.KeyValue | None) -> bytes | None:
@@ -47,6 +56,7 @@ class Effects:
         self.has_writes = False
         """Whether add() has been given any change, even a put that left the key's value and lease as they were."""
         db.execute("CREATE TABLE effects (key BLOB PRIMARY KEY, before BLOB, after BLOB, is_mixed INT)")
+        db.execute("CREATE TABLE moves (destination BLOB PRIMARY KEY, source BLOB)")
 
     def add(self, changes: Iterable[Difference]) -> None:
         """Merge changes into the effects on their keys. A key's changes must come in revision order."""
@@ -54,10 +64,13 @@ class Effects:
         self.has_writes |= bool(rows)
         self._db.executemany(_ADD, ((key, before, after) for key, before, after in rows if before != after))
 
+    def add_moves(self, moves: Iterable[tuple[bytes, bytes]]) -> None:
+        """Record moves as (source, destination), in revision order. A value that moves on keeps its first source."""
+        self._db.executemany(_ADD_MOVE, ({"old": source, "new": destination} for source, destination in moves))
+
     def __iter__(self) -> Iterator[Effect]:
         """The effects in key order, without the keys whose changes cancel each other."""
-        rows = self._db.execute("SELECT * FROM effects WHERE is_mixed OR before IS NOT after ORDER BY key")
-        return map(Effect._make, rows)
+        return map(Effect._make, self._db.execute(_SELECT))
 
 
 @contextmanager

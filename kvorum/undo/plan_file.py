@@ -42,6 +42,9 @@ _PAGE_ROWS = 130
 Each transaction of an undo is built from a new query, so this is just above its default limit of 128 operations.
 """
 
+_MOVES = "CREATE TABLE IF NOT EXISTS moves (source BLOB PRIMARY KEY, destination_id INT)"
+"""The moves that the plan takes back. Releases up to 0.8.0 neither create nor read this table."""
+
 _SCHEMA = f"""
 BEGIN;
 PRAGMA application_id = {APPLICATION_ID};
@@ -50,6 +53,7 @@ CREATE TABLE head (json TEXT);
 CREATE TABLE keys (id INTEGER PRIMARY KEY, key BLOB, action TEXT, mod_revision INT, lease INT, lease_ended INT,
                    request_bytes INT, stored_bytes INT, done INT);
 CREATE TABLE contents (id INTEGER PRIMARY KEY, value BLOB);
+{_MOVES};
 COMMIT;
 """
 
@@ -171,6 +175,7 @@ class PlanFile:
             db.executescript(_SCHEMA)
         elif kind != [APPLICATION_ID, FORMAT]:
             raise UndoError(f"{self.path} is not an undo's state file of this release")
+        db.execute(_MOVES)
         for (text,) in db.execute("SELECT json FROM head").fetchall():
             self.head = self._saved_head = Head(**json.loads(text))
 
@@ -191,7 +196,7 @@ class PlanFile:
     def clear(self) -> None:
         """Empty the file for a new plan."""
         with self._errors(), self._db:
-            for table in ("head", "keys", "contents"):
+            for table in ("head", "keys", "contents", "moves"):
                 self._db.execute(f"DELETE FROM {table}")
         self.head = None
         self._saved_head = None
@@ -202,15 +207,37 @@ class PlanFile:
             self._db.executemany("INSERT INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
             self._db.executemany("INSERT INTO contents VALUES (?, ?)", values)
 
+    def add_moves(self, moves: Iterable[tuple[bytes, int]]) -> None:
+        """Add the moves that an incomplete plan takes back: each source's key, and the ID of its destination's row.
+
+        If a source is skipped, now or later, its destination is left unchanged, because only that has the moved value.
+        """
+        with self._errors():
+            self._db.executemany("REPLACE INTO moves VALUES (?, ?)", moves)
+
+    def keep_destinations(self, rows: Iterable[Row]) -> None:
+        """Leave the destinations of the skipped ones among these rows unchanged. save() makes that durable.
+
+        Such a destination can be the source of another move, whose destination then stays too.
+        """
+        sql = f"SELECT id, key FROM moves JOIN keys ON id = destination_id WHERE source = ? AND {UNWRITTEN}"
+        for row in rows:
+            source = row.key
+            while row.action not in WRITES and (found := self._query(sql, source)):
+                id, source = found[0]
+                self._query("UPDATE keys SET action = ? WHERE id = ?", UNCHANGED, id)
+
     def save(self, head: Head, rows: Iterable[Row] = ()) -> None:
         """Replace the head and these rows, and commit them together with any earlier add() or record().
 
         A failure rolls those back too.
         """
+        rows = list(rows)
         self.head = self._saved_head  # the head that matches the file if the commit fails
         with self._errors(), self._db:
             self._db.execute("REPLACE INTO head (rowid, json) VALUES (1, ?)", (json.dumps(vars(head)),))
             self._db.executemany("REPLACE INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
+            self.keep_destinations(rows)
         self.head = head
         self._saved_head = head
 

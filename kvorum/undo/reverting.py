@@ -9,7 +9,8 @@ The exception is a key to which a later revision has written the content that it
 a write, so a client has set the value on purpose, and the key is a conflict.
 
 The plan first creates keys, then updates, and then deletes. So the undo of a move puts each source back before it
-touches the destination, and a crash between two transactions leaves every value in at least one place.
+touches the destination, and a crash between two transactions leaves every value in at least one place. If a
+source is skipped, its destination stays. Only a watch shows moves: a backup lacks the order of the writes.
 
 A plan has a *row* for each key. An *effect* is the net change that the chosen revisions have made to one key. A
 function that returns `Steps` is a generator, which yields requests and gets their responses (kvorum._client.steps).
@@ -20,7 +21,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack
-from itertools import islice
+from itertools import islice, pairwise
 from time import monotonic
 
 from kvorum import errors
@@ -151,6 +152,7 @@ def _replay(found: Effects, keys: Selection, chosen: Revisions, only_deletions: 
             continue
         events = [event for event in response._wire if event.kv.mod_revision in chosen]
         found.add(map(_change, events))
+        found.add_moves(_moves(events))
         progress.count(len(events), "changes read")
         seen.update(event.kv.mod_revision for event in events)
         reached = max(reached, response.revision)
@@ -176,6 +178,14 @@ def _change(event: pb.Event) -> Difference:
     if new is None or new.version != 1:  # a watch leaves out a previous value that has been compacted
         raise errors.Compacted
     return Difference(new.key, None, new)
+
+
+def _moves(events: list[pb.Event]) -> Iterator[tuple[bytes, bytes]]:
+    """The source and the destination of each move: a put, and right after it the deletion of a key with its content."""
+    for put, deletion in pairwise(events):
+        is_pair = deletion.type == pb.Event.DELETE and put.type == pb.Event.PUT
+        if is_pair and put.kv.mod_revision == deletion.kv.mod_revision and content(put.kv) == content(deletion.prev_kv):
+            yield deletion.kv.key, put.kv.key
 
 
 def _repeated(kvs: list[pb.KeyValue], chosen: Revisions) -> Steps[set[bytes]]:
@@ -207,6 +217,7 @@ def _add_rows(
     while page := list(islice(found, LOOKUP_KEYS)):
         rows = []
         values = []
+        moves = []
         kvs = yield from look_up([effect.key for effect in page], base_revision)
         pairs = list(zip(page, kvs, strict=True))
         repeated = yield from _repeated([kv for effect, kv in pairs if kv and content(kv) == effect.after], chosen)
@@ -223,4 +234,8 @@ def _add_rows(
                 row = row.staged()
                 rows.append(row)
                 values.append((row.id, before.value if before else b""))
+                if effect.source is not None:
+                    moves.append((effect.source, row.id))
         file.add(rows, values)
+        file.add_moves(moves)
+    file.keep_destinations(file.rows(f"action NOT IN {WRITES}"))

@@ -51,6 +51,7 @@ RARE = {
     "copied",
     "moved",
     "move skipped a late conflict",
+    "destination kept",
 }
 
 
@@ -156,6 +157,9 @@ class Trial:
         self.seen["backup"] += bool(plan.source)
         listed = {one.key: (one.action, one.value if one.action in WRITES else b"") for one in plan.changes()}
         expected = {key: self.expected(key, chosen, plan) for key in KEYS if key.startswith(prefix)}
+        for key in self.kept(chosen, expected):
+            self.seen["destination kept"] += 1
+            expected[key] = None
         assert listed == {key: change for key, change in expected.items() if change}
         if "conflict" in plan.counts:
             writes = len(world.own)
@@ -165,8 +169,28 @@ class Trial:
         self.apply(plan, lambda: world.revert(chosen, self.path, prefix))
         self.path.unlink(missing_ok=True)
 
-    def expected(self, key: bytes, chosen: list[int], plan: BasePlan) -> tuple[str, bytes] | None:
-        """A backup shows consecutive revisions as one step."""
+    def kept(self, chosen: list[int], expected: dict[bytes, tuple[str, bytes] | None]) -> set[bytes]:
+        """The keys that a revert would write, but which have the value that was moved from a key that it skips."""
+        compacted = self.world.store.keyspace.compacted
+        spans = Revisions.of(chosen).spans
+        sources: dict[bytes, bytes] = {}
+        for revision in (one for first, last in spans if first > compacted for one in range(first, last + 1)):
+            for new, old in pairwise(key for key in self.world.order.get(revision, ()) if key in expected):
+                moved = self.value(old, revision - 1)
+                if self.value(old, revision) is None and moved is not None and self.value(new, revision) == moved:
+                    sources[new] = sources.get(old, old)
+        skipped = {key for key, change in expected.items() if change and change[0] == "conflict"}
+        kept: set[bytes] = set()
+        for _ in sources:
+            for new, old in sources.items():
+                steps = [self.steps(key, chosen) for key in (old, new)]
+                has_value = all(steps) and steps[0][0][0] == steps[1][-1][1] is not None
+                if has_value and old in skipped | kept and new not in skipped and expected[new]:
+                    kept.add(new)
+        return kept
+
+    def steps(self, key: bytes, chosen: list[int]) -> list[tuple[bytes | None, bytes | None]]:
+        """The key's values before and after each chosen change. A backup shows consecutive revisions as one step."""
         spans: list[list[int]] = []
         for revision in chosen:
             if spans and spans[-1][1] == revision - 1 and spans[-1][0] < self.world.store.keyspace.compacted:
@@ -174,7 +198,10 @@ class Trial:
             else:
                 spans.append([revision - 1, revision])
         steps = [(self.value(key, before), self.value(key, after)) for before, after in spans]
-        steps = [(old, new) for old, new in steps if old != new]
+        return [(old, new) for old, new in steps if old != new]
+
+    def expected(self, key: bytes, chosen: list[int], plan: BasePlan) -> tuple[str, bytes] | None:
+        steps = self.steps(key, chosen)
         if any(old not in (previous, steps[0][0]) for (_, previous), (old, _) in pairwise(steps)):
             self.seen["changed between"] += 1
             return "conflict", b""
@@ -244,7 +271,7 @@ class Trial:
             self.seen["alternated"] += written[-1] - written[0] >= len(written)
 
 
-@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 400), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [range(30), pytest.param(range(30, 400), marks=pytest.mark.soak)])
 def test_nothing_changes_that_the_plan_did_not_list(seeds: range, tmp_path: Path) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds:
@@ -276,6 +303,33 @@ def test_the_undo_of_a_move_and_its_undo_keep_each_value_somewhere(source: bytes
             written = undo.written_revisions
     for revision in range(start, world.revision + 1):
         assert values <= {kv.value for kv in world.states[revision].values()}
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("names", [[b"a/", b"b/"], [b"b/", b"a/"], [b"a/", b"tmp/", b"b/"]])
+def test_the_undo_of_a_move_keeps_the_destination_of_a_skipped_source(names, is_late: bool, tmp_path: Path) -> None:
+    """The source is created again before the undo is planned, or before it is resumed."""
+    world = World(4, 2000)
+    for number in b"1", b"2", b"3":
+        world.put(names[0] + number, b"equal")
+    for source, destination in pairwise(names):
+        with TransferPlan(None, Transfer(Selection(source), destination, is_move=True)) as plan:
+            world.run(plan._prepare_transfer())
+            world.apply(plan)
+    moves = list(world.own)
+    if is_late:
+        with world.revert(moves, tmp_path / "state") as undo:
+            undo._accept_known_conflicts()
+    world.put(names[0] + b"2", b"default")
+    with world.revert(moves, tmp_path / "state") as undo:
+        assert undo.resumed == is_late
+        world.apply(undo, skip_conflicts=True)
+    assert {key: kv.value for key, kv in world.now.items()} == {
+        names[0] + b"1": b"equal",
+        names[0] + b"2": b"default",
+        names[0] + b"3": b"equal",
+        names[-1] + b"2": b"equal",
+    }
 
 
 class Killed(BaseException):
