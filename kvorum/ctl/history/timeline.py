@@ -54,6 +54,10 @@ class Revision(NamedTuple):
     time: float | None = None
 
 
+class _TooCostly(Exception):
+    """A search for deletions has exceeded SKIPPED_BYTES_MAX before the end of a window."""
+
+
 class Timeline:
     """Iterates once over the changes below a prefix, newest first.
 
@@ -115,6 +119,11 @@ class Timeline:
                 # Repeat the window without its compacted revisions.
                 self.compact_revision = error.compact_revision
                 continue
+            except _TooCostly:
+                if last == self.newest:  # the search must advance, so it starts over with the narrowest window
+                    self._skipped_bytes = 0
+                    width = 1
+                continue
             yield from self._with_times(kept[::-1])
             read_bytes = sum(revision.size for revision in kept) + self._skipped_bytes - skipped_before
             if not is_whole:  # the next window is narrower, and reads the dropped revisions again
@@ -147,18 +156,24 @@ class Timeline:
         return 0
 
     def _replay(self, first: int, last: int) -> tuple[list[Revision], bool]:
-        """Read the revisions `first` to `last`. Returns the newest that fit in KEPT_BYTES, and whether all did."""
+        """Read the revisions `first` to `last`. Returns the newest that fit in KEPT_BYTES, and whether all did.
+
+        Raises _TooCostly. A window of one revision is always read whole.
+        """
         kept: deque[Revision] = deque()
         size = 0
         is_whole = True
-        for revision in self._revisions(first, last):
-            if not revision.total:
-                continue
-            kept.append(revision)
-            size += revision.size
-            while size > KEPT_BYTES and len(kept) > 1:
-                size -= kept.popleft().size
-                is_whole = False
+        with closing(self._revisions(first, last)) as revisions:
+            for revision in revisions:
+                if self._skipped_bytes > SKIPPED_BYTES_MAX and revision.number < last:
+                    raise _TooCostly
+                if not revision.total:
+                    continue
+                kept.append(revision)
+                size += revision.size
+                while size > KEPT_BYTES and len(kept) > 1:
+                    size -= kept.popleft().size
+                    is_whole = False
         return list(kept), is_whole
 
     def _revisions(self, first: int, last: int) -> Generator[Revision]:

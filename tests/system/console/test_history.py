@@ -203,6 +203,25 @@ def test_bounded_pages_of_deletions_are_those_of_a_model(client, monkeypatch, li
 
 
 @pytest.mark.soak
+def test_a_search_for_deletions_stops_within_a_window(client, monkeypatch):
+    monkeypatch.setattr(timeline, "SKIPPED_BYTES_MAX", 10_000)
+    read = []
+    wanted = timeline.Timeline._wanted
+
+    def counting(self, events):
+        read.extend(events := list(events))
+        return wanted(self, iter(events))
+
+    monkeypatch.setattr(timeline.Timeline, "_wanted", counting)
+    for _ in range(timeline.FIRST_WINDOW):
+        newest = write(client, txn.put("large/k", "x" * 1000))
+    search = timeline.Timeline(client, b"large/", 0, 0, only_deletions=True)
+    assert not list(search)
+    assert newest - 10 <= search.unsearched < newest
+    assert len(read) <= 20
+
+
+@pytest.mark.soak
 def test_on_etcd_a_jump_says_that_it_needs_kvorum(page, etcd):
     with browser.console(etcd, "--command-timeout=20s") as url:
         for path in "seek?at=10m", "seek?at=5", "seek-version?encoded=61&at=10m", "newer?until=1", "select?add=2":
