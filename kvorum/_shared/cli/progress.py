@@ -41,6 +41,12 @@ class Update(Protocol):
         """Report that `done` of `total` units are complete. A `total` of 0 is unknown. `detail` is displayed too."""
 
 
+def counted(number: int, what: str) -> str:
+    """The number and `what`, whose first word is a regular plural: "1200 keys read", or "1 key read"."""
+    noun, space, rest = what.partition(" ")
+    return f"{number} {noun.removesuffix('s') if number == 1 else noun}{space}{rest}"
+
+
 @dataclass(eq=False)
 class _Activity:
     label: str
@@ -53,8 +59,8 @@ class _Activity:
     def __str__(self) -> str:
         done, total, detail = self.state
         percentage = f"{min(int(100 * done / total), 100)}%" if total else ""
-        counted = ", ".join(f"{number} {what}" for what, number in dict(self.counts).items())
-        figures = ", ".join(filter(None, (percentage, detail or counted)))
+        counts = ", ".join(counted(number, what) for what, number in dict(self.counts).items())
+        figures = ", ".join(filter(None, (percentage, detail or counts)))
         return f"{self.label}: {figures}" if figures else self.label
 
 

@@ -100,7 +100,7 @@ def du(settings: Settings, prefix: bytes, separator: bytes, limit: int, largest:
             limit=limit,
             largest=largest,
             on_child=None if limit else show,
-            progress=lambda keys, expected: update(keys if expected else 0, expected, f"{keys} keys"),
+            progress=lambda keys, expected: update(keys if expected else 0, expected, progress.counted(keys, "keys")),
         )
     for child in found.children:
         show(child)

@@ -83,7 +83,7 @@ def _with_progress(search: Search) -> Generator[list[Match]]:
                     yield matches
                 # The reader of a pipe may still be printing the matches to the same terminal.
                 is_free = not matches or sys.stdout.isatty() or sys.stdout.seekable()
-                status.show(f"Searched {search.searched} keys", draws=is_free)
+                status.show(f"Searched {progress.counted(search.searched, 'keys')}", draws=is_free)
     except errors.Compacted as error:
         if not search.searched:
             raise

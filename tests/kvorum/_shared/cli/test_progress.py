@@ -117,8 +117,9 @@ def test_counts_go_to_the_innermost_activity(log: io.StringIO, monkeypatch: pyte
     monkeypatch.setattr(sys, "stderr", log)
     progress.count(5, "keys read")
     with progress.logged(), progress.clock("Planning"), progress.task("Comparing"):
-        progress.count(1000, "keys read")
-        progress.count(200, "keys read")
+        progress.count(1, "keys read")
+        eventually(lambda: " s: Planning; Comparing: 1 key read\n" in log.getvalue())
+        progress.count(1199, "keys read")
         eventually(lambda: " s: Planning; Comparing: 1200 keys read\n" in log.getvalue())
 
 
