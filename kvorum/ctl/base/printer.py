@@ -188,6 +188,7 @@ class Printer:
                 "CompactRevision": response.compact_revision,
                 "Canceled": response.canceled,
                 "Created": False,
+                "CancelReason": "",  # etcdctl leaves it empty too, and prints the reason on standard error
             }
             self._line(go_format.dumps(shown))
         elif self.format == "protobuf":

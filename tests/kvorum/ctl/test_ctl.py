@@ -229,7 +229,7 @@ def test_watch_in_json_and_from_a_revision(node: FakeNode) -> None:
         assert re.sub(r"\d+", "N", line.replace("Mg==", "V")) == (
             '{"Header":{"cluster_id":N,"member_id":N,"revision":N,"raft_term":N},'
             '"Events":[{"kv":{"key":"aw==","create_revision":N,"mod_revision":N,"version":N,"value":"V"}}],'
-            '"CompactRevision":N,"Canceled":false,"Created":false}'
+            '"CompactRevision":N,"Canceled":false,"Created":false,"CancelReason":""}'
         ).replace('"CompactRevision":N', '"CompactRevision":N')
         process.kill()
 
