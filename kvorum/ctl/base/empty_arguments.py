@@ -47,8 +47,7 @@ class NotEmpty(click.ParamType[Any]):
         if value == "" and param and ctx and _is_mistake(param, ctx):
             if param.opts[0] in _TLS_FLAGS:
                 raise Failure(Exit.BAD_ARGS, f"empty string is passed to {param.opts[0]} option")
-            way_on = "Give a value" if isinstance(param, click.Argument) else "Give a value, or omit the option"
-            self.fail(f"it is empty, as an unset variable leaves it. {way_on}.", param, ctx)
+            self.fail(f"it is empty, as an unset variable leaves it. {_remedy(param)}.", param, ctx)
         return self._inner(value, param, ctx)
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[Any]:
@@ -58,6 +57,13 @@ class NotEmpty(click.ParamType[Any]):
 def not_empty(kind: click.ParamType[Any]) -> click.ParamType[Any]:
     """The type that is like `kind`, and refuses an empty word."""
     return NotEmpty(kind) if isinstance(kind, _TEXTS) else kind
+
+
+def _remedy(param: click.Parameter) -> str:
+    """What to do about an empty parameter. Only its metavar shows whether an argument may be omitted."""
+    if isinstance(param, click.Option):
+        return "Give a value, or omit the option"
+    return "Give a value, or omit the argument" if (param.metavar or "").startswith("[") else "Give a value"
 
 
 def _is_mistake(param: click.Parameter, ctx: click.Context) -> bool:

@@ -203,8 +203,9 @@ def _read(file: str, prefix: bytes, with_leases: bool, document: int | None, *, 
     source = "standard input" if file == "-" else file
     for suffix in _OTHER_FORMATS:
         if file.lower().endswith(suffix):
-            problem = f"import does not read the {suffix} format. Convert the file to JSON or YAML"
-            raise Failure(Exit.INVALID_INPUT, f"{file}: {problem}")
+            problem = f"import does not read the {suffix} format"
+            remedy = "Convert the file to JSON or YAML. If it already is, pass it on standard input"
+            raise Failure(Exit.INVALID_INPUT, f"{file}: {problem}. {remedy}")
     try:
         if file != "-":
             with open(file, "rb") as stream:

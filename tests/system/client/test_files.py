@@ -327,6 +327,7 @@ def test_another_format_is_refused_by_its_suffix(endpoint, client, tmp_path, nam
     printed = ctl(endpoint, f"import {tmp_path / name} --yes")
     assert (printed.code, stored(client, b"")) == (3, {})
     assert f"does not read the .{name.rpartition('.')[2].lower()} format" in printed.err
+    assert "If it already is, pass it on standard input" in printed.err
     assert ctl(endpoint, f"import {tmp_path / name}.yaml --yes").code == 0
 
 
