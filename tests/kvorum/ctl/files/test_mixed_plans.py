@@ -55,6 +55,18 @@ RARE = {
 }
 
 
+@pytest.fixture(autouse=True)
+def _skip_fsync(monkeypatch) -> None:
+    connect = sqlite3.connect
+
+    def without_fsync(*arguments, **options):
+        db = connect(*arguments, **options)
+        db.execute("PRAGMA synchronous = OFF")
+        return db
+
+    monkeypatch.setattr(sqlite3, "connect", without_fsync)
+
+
 class Trial:
     def __init__(self, seed: int, path: Path, seen: Counter[str]) -> None:
         self.random = Random(seed)
@@ -555,14 +567,6 @@ class CommandTrial:
 
 @pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 600), marks=pytest.mark.soak)])
 def test_the_commands_report_what_is_in_the_store(seeds: range, tmp_path: Path, monkeypatch, capsys) -> None:
-    connect = sqlite3.connect
-
-    def without_fsync(*arguments, **options):
-        db = connect(*arguments, **options)
-        db.execute("PRAGMA synchronous = OFF")
-        return db
-
-    monkeypatch.setattr(sqlite3, "connect", without_fsync)
     seen: Counter[str] = Counter()
     for seed in seeds:
         directory = tmp_path / str(seed)
