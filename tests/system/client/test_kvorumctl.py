@@ -181,8 +181,12 @@ def test_watches_that_are_typed_print_what_etcdctl_prints(cluster: Cluster, etcd
 
 
 def as_in_3_7(printed: Printed) -> Printed:
-    """The tests' etcdctl is 3.5. In the format `fields`, 3.7 omits a revision of 0, and so does kvorumctl."""
-    return printed._replace(out=printed.out.replace('"Revision" : 0\n', ""))
+    """The output of the tests' etcdctl 3.5, as 3.7 and kvorumctl print it.
+
+    In the format `fields`, they omit a revision of 0. In JSON, they add a watch's CancelReason.
+    """
+    out = printed.out.replace('"Revision" : 0\n', "")
+    return printed._replace(out=out.replace('"Created":false}', '"Created":false,"CancelReason":""}'))
 
 
 def revision_of(run: Callable[..., Printed], endpoint: str) -> int:
