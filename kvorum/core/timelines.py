@@ -24,7 +24,10 @@ _OTHER_CLUSTER = "kvorum: the node belongs to another cluster with the same ID"
 _REMEDY = "If the cluster was created anew on purpose, restart this program or create a new client"
 _TWIN = "kvorum: the advertised address leads to another cluster with the same ID"
 _NOT_BEGUN = "kvorum: the node cannot show yet that it belongs to this client's cluster"
-_UNPROVEN = "kvorum: the node may belong to another cluster, because this client's is behind a forwarded port"
+_UNPROVEN = (
+    "kvorum: the node may belong to another cluster, because this client's is behind a forwarded port. "
+    "If it is a member, add it to the endpoints"
+)
 
 
 class Timelines:

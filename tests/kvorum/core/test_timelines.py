@@ -69,6 +69,14 @@ def test_a_local_cluster_needs_no_proof(then):
     assert verdict(connected(OWN_PORT, OWN), LOOPBACK, hello(then)) == "used"
 
 
+def test_a_member_behind_a_forwarded_port_is_used_once_it_is_listed_as_the_error_says():
+    with pytest.raises(errors.Unavailable, match="add it to the endpoints"):
+        connected(TUNNEL, None).admit(hello(None, "second"), LOOPBACK, LOOPBACK)
+    timelines = Timelines([TUNNEL, LOOPBACK])
+    assert verdict(timelines, TUNNEL, hello(None, "first")) == "used"
+    assert verdict(timelines, LOOPBACK, hello(None, "second")) == "used"
+
+
 def test_the_same_process_at_its_own_port_shows_that_a_forwarded_cluster_is_local():
     timelines = connected(TUNNEL, None)
     assert verdict(timelines, OWN_PORT, hello(None, "another")) == "passed over"

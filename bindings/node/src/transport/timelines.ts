@@ -6,7 +6,9 @@ import { type Address, formatAddress, isLoopback, parseAddress } from "./address
 const OTHER_CLUSTER = "belongs to another cluster with the same ID";
 const REMEDY = "If the cluster was created anew on purpose, restart this program or create a new client";
 const NOT_BEGUN = "cannot show yet that it belongs to this client's cluster";
-const UNPROVEN = "may belong to another cluster, because this client's is behind a forwarded port";
+const UNPROVEN =
+  "may belong to another cluster, because this client's is behind a forwarded port. " +
+  "If it is a member, add it to the endpoints";
 
 export class Timelines {
   readonly #listed: Set<string>;

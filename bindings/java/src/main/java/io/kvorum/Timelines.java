@@ -16,7 +16,8 @@ final class Timelines {
             "If the cluster was created anew on purpose, restart this program or create a new client";
     private static final String NOT_BEGUN = "the node cannot show yet that it belongs to this client's cluster";
     private static final String UNPROVEN =
-            "the node may belong to another cluster, because this client's is behind a forwarded port";
+            "the node may belong to another cluster, because this client's is behind a forwarded port. "
+            + "If it is a member, add it to the endpoints";
 
     private final List<Address> listed;
     /** The first timeline, and one for each restore. */
