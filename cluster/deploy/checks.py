@@ -100,6 +100,8 @@ def check_site(site: Site) -> None:
         problem for machine in site.machines if not machine.facts.data for problem in _host_problems(site, machine)
     ]
     _refuse(problems)
+    if site.view and not site.inventory.recovery:  # otherwise the remedy does not apply
+        _refuse([problem for machine in site.holders for problem in _missing_address(machine)])
 
 
 def _refuse(problems: list[str]) -> None:
@@ -134,12 +136,28 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
     member_hosts = {*map(settings.host_of, (*machine.peer_urls, *settings.listed(wanted, peers[0]))), ""}
     differs_from_member_list = machine.member is not None and set(machine.member.peer_urls) != set(machine.peer_urls)
     if host.address not in member_hosts or (changes_peer_urls and differs_from_member_list):
-        yield (
-            f"{alias} is a member at {machine.peer_urls[0]}: its address cannot change. To rejoin it at the new one "
-            f"while the others serve, stop it, move {data.path} away, and add REMOVE={machine.name}"
-        )
+        yield _fixed_address(machine)
     if settings.text_of(wanted.get("force-new-cluster")).lower() in ("true", "1"):
         yield f"{alias}: remove force-new-cluster from {CONFIG}; at its next start it would drop the other members"
+
+
+def _fixed_address(machine: Machine) -> str:
+    """The problem of a member at another address than its own, with the remedy."""
+    return (
+        f"{machine.alias} is a member at {machine.peer_urls[0]}: its address cannot change. To rejoin it at the new "
+        f"one while the others serve, stop it, move {machine.data_directories[0]} away, and add REMOVE={machine.name}"
+    )
+
+
+def _missing_address(machine: Machine) -> Iterator[str]:
+    """Yield the problem of a member that does not serve, and whose host lacks the address of its peer port."""
+    if machine.serves or not machine.facts.data:
+        return
+    own = set(map(settings.as_address, machine.facts.system.addresses))
+    for url in settings.listed(machine.settings, "listen-peer-urls"):
+        address = settings.as_address(settings.host_of(url))
+        if address and not (address.is_unspecified or address.is_loopback) and address not in own:
+            yield f"{_fixed_address(machine)}. Or give the host {address} again"
 
 
 def _unencrypted(machine: Machine) -> Iterator[str]:
