@@ -212,6 +212,7 @@ def test_c8_an_abandoned_wait_does_not_keep_the_lock(each_language, witness):
     each_language(case)
 
 
+@pytest.mark.soak(except_for=["the same cluster ID"])
 @pytest.mark.parametrize("token", ["the same cluster ID", "another cluster ID"])
 def test_c9_a_watch_fails_after_a_restore(route, each_language, tmp_path, token):
     """The new cluster has the same ID or another one, and a lower revision. For etcd, a wipe stands for a restore."""

@@ -170,7 +170,7 @@ def missing(focus: Focus, reports: list[Report]) -> list[str]:
 
 
 @pytest.mark.integration
-@pytest.mark.soak(except_for=[focus.value for focus in Focus if focus not in (Focus.GENERAL, Focus.LEASES)])
+@pytest.mark.soak(except_for=[focus.value for focus in (Focus.STORE, Focus.GROWTH, Focus.SESSIONS)])
 @pytest.mark.parametrize("focus", Focus, ids=lambda focus: focus.value)
 def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focus) -> None:
     """K1 to K11, W1 to W9, L1 to L8, D1, D2, D8 (docs/reference/guarantees.md) and Raft's five properties. The faults:
