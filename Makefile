@@ -36,7 +36,7 @@ help:
 	@echo "make deb     the same as a Debian package"
 	@echo "make image   the same as a container image"
 	@echo "make wheel   packages for Python: the client, and a node with all that it needs"
-	@echo "make deploy INVENTORY=hosts.yml   set up a secure cluster on these hosts, or change it; ARGS=--check shows the plan"
+	@echo "make deploy INVENTORY=hosts.yml   set up a secure cluster on these hosts, or change it; CHECK=yes shows the plan"
 	@echo "make lint    only ruff, mypy and ansible-lint; make lint-python omits the last"
 	@echo "make bindings         build, lint and unit-test the Node and Java clients"
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"

@@ -52,7 +52,7 @@ def check_command_line(typed, goals):
     recovers = any(environment.get(name) for name in recoveries)
     for name in (name for name in typed if name not in known):
         if re.search("(?i)(^|_)(dry|noop)|check(_?mode)?$", name) or "--check" in environment.get(name, ""):
-            sys.exit(f"kvorum: make deploy has no option {name}; a dry run is ARGS=--check")
+            sys.exit(f"kvorum: make deploy has no option {name}; a dry run is CHECK=yes")
         if name.startswith(of_other_programs) or name.lower().endswith("_proxy"):
             continue
         close = difflib.get_close_matches(name.upper(), known, 1, 0.7)
@@ -66,7 +66,7 @@ def check_command_line(typed, goals):
         if is_inherited and name in of_recoveries:  # it is meant for another program
             del environment[name]
     if wrong := goals[goals.index("deploy") + 1 :] or [goal for goal in goals if goal in ("check", "help")]:
-        sys.exit(f"kvorum: make deploy does not take `{wrong[0]}`. Quote a value with spaces; a dry run is ARGS=--check")
+        sys.exit(f"kvorum: make deploy does not take `{wrong[0]}`. Quote a value with spaces; a dry run is CHECK=yes")
 
 
 if "deploy" in environment.get("DEPLOY_GOALS", "").split():
