@@ -3,9 +3,9 @@
 A write is *in doubt* if an earlier attempt may have been applied. It can be sent again only in a *session*, in which
 the cluster applies each write once (kvorum.core.session).
 
-A call that an overloaded node has rejected stays *behind* the oldest call in flight, because the node has no more space
-until it has completed one. If that call is not served either, the cluster has stalled: another attempt could only turn
-a definite error into an ambiguous one. Pure.
+A write that an overloaded node has rejected stays *behind* the oldest write in flight, because the node has no more
+space until it has completed one. If the cluster fails to serve that one too, it has stalled: another attempt could only
+turn a definite error into an ambiguous one. Pure.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Backlog:
         self.retry_at = min(self.retry_at, when)
 
     def keep_behind(self, call: Call, ahead: Call) -> None:
-        """Send a call that retry() has scheduled only after `ahead` has been served. If that fails, end the call."""
+        """Send a call that retry() has scheduled only after `ahead` has ended. If that shows a stall, end the call."""
         if not call.finished:
             self._ahead[call] = ahead
 
@@ -86,15 +86,17 @@ class Backlog:
         due = [(call, self._ahead.pop(call, None)) for when, call in self.retries if when <= now]
         self._set_retries([item for item in self.retries if item[0] > now])
         for call, ahead in due:
-            if ahead is None or _was_served(ahead):
+            if ahead is None:
                 self.outbox.append(call)
                 continue
             assert call.error is not None
-            if ahead.finished:
-                self.finish(call, call.error)
-            else:
+            if not ahead.finished:
                 self.retry(call, call.error, now)
                 self.keep_behind(call, ahead)
+            elif _shows_stall(ahead, call.deadline - now):
+                self.finish(call, call.error)
+            else:
+                self.outbox.append(call)
 
     def release_held(self) -> None:
         self.outbox.extendleft(reversed(self.held))
@@ -131,6 +133,14 @@ class Backlog:
             self._ahead = {call: ahead for call, ahead in self._ahead.items() if not call.finished}
 
 
-def _was_served(call: Call) -> bool:
-    """Whether a node has completed the call, or has refused it for good."""
-    return call.finished and (call.error is None or isinstance(call.error, errors.Refused))
+def _shows_stall(finished: Call, seconds_left: float) -> bool:
+    """Whether the outcome of a call shows that the cluster will not serve another one within `seconds_left`.
+
+    A cancellation or a shorter timeout is the application's choice, and says nothing about the cluster.
+    """
+    error = finished.error
+    if error is None or isinstance(error, errors.Refused) or error.code is errors.Code.CANCELLED:
+        return False
+    if isinstance(error, errors.DeadlineExceeded):
+        return finished.deadline - finished.submitted_at >= seconds_left
+    return True

@@ -16,7 +16,7 @@ from kvorum.core.connection import Connection
 from kvorum.core.login import Login, needs_login, renews
 from kvorum.core.session import Session
 from kvorum.errors import Code, KvorumError
-from kvorum.wire import Method
+from kvorum.wire import DEFINITIONS, Method
 
 _GRPC_LIMIT = re.compile(r"\(\d+ vs\. (\d{1,19})\)")
 
@@ -62,9 +62,9 @@ class RetryPolicy:
             self._retry_unapplied(call, error, now)
         else:
             self._backlog.finish(call, error)
-        if isinstance(error, errors.TooManyRequests) and not call.in_doubt:
+        if isinstance(error, errors.TooManyRequests) and _is_write(call) and not call.in_doubt:
             oldest = next(iter(connection.pending.values()), None)
-            if oldest is not None and oldest.id < call.id:
+            if oldest is not None and oldest.id < call.id and _is_write(oldest):
                 self._backlog.keep_behind(call, oldest)
 
     def open_failed(self, connection: Connection, error: KvorumError, now: float) -> None:
@@ -152,6 +152,11 @@ class RetryPolicy:
             call.renewed = True
             note_error(call, error)
             self._backlog.outbox.append(call)
+
+
+def _is_write(call: Call) -> bool:
+    """Whether the call is an ordinary write. A read or a defragmentation waits in another queue of the node."""
+    return not call.idempotent and call.method in DEFINITIONS and DEFINITIONS[call.method].in_session
 
 
 def _may_start_again(connection: Connection, call: Call) -> bool:

@@ -124,6 +124,34 @@ def test_a_stalled_cluster_leaves_rejected_writes_with_their_definite_error(erro
 
 
 @pytest.mark.parametrize(
+    ("first", "is_resent"),
+    [("cancelled", True), ("hasty", True), ("patient", False), ("defragment", True), ("read", True)],
+)
+def test_only_a_write_that_the_cluster_fails_to_serve_stops_a_rejected_one(first: str, is_resent: bool) -> None:
+    harness = Harness(A, exactly_once=False)
+    method = {"defragment": Method.DEFRAGMENT, "read": Method.RANGE}.get(first, Method.PUT)
+    ahead = harness.call(method, timeout={"hasty": 0.2, "patient": 1.5}.get(first, 60), idempotent=first == "read")
+    rejected = harness.call(payload=b"rejected", timeout=2.5)
+    harness.connect(sessions=True)
+    harness.answer(harness.sent()[1], errors.TooManyRequests())
+    if first == "cancelled":
+        harness.core.cancel(ahead)
+    harness.advance(2)
+    assert (b"rejected" in [record.payload for record in harness.sent()]) == is_resent
+    assert rejected.finished != is_resent
+
+
+def test_a_rejected_renewal_of_a_lease_waits_for_no_write() -> None:
+    harness = Harness(A, exactly_once=False)
+    harness.call(timeout=60)
+    harness.call(Method.LEASE_KEEP_ALIVE, idempotent=True)
+    harness.connect(sessions=True)
+    harness.answer(harness.sent()[1], errors.TooManyRequests())
+    harness.advance(0.5)
+    assert Method.LEASE_KEEP_ALIVE in [record.method for record in harness.sent()]
+
+
+@pytest.mark.parametrize(
     "error",
     [
         errors.TooManyRequests("kvorum: the response exceeds 1000 bytes: use a limit, or RangeStream"),
