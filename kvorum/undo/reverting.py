@@ -10,7 +10,7 @@ a write, so a client has set the value on purpose, and the key is a conflict.
 
 The plan first creates keys, then updates, and then deletes. So the undo of a move puts each source back before it
 touches the destination, and a crash between two transactions leaves every value in at least one place. If a
-source is skipped, its destination stays. Only a watch shows moves: a backup lacks the order of the writes.
+source is skipped, its destination stays. Only a watch shows moves: a backup is compared over whole runs of revisions.
 
 A plan has a *row* for each key. An *effect* is the net change that the chosen revisions have made to one key. A
 function that returns `Steps` is a generator, which yields requests and gets their responses (kvorum._client.steps).
@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack
-from itertools import islice, pairwise
+from itertools import islice
 from time import monotonic
 
 from kvorum import errors
@@ -75,6 +75,7 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
                         seen |= yield from _replay(net_changes, part, Revisions(in_cluster), target.only_deletions)
                     if parts != [target.keys]:  # the user may read only some of the keys
                         _refuse_hidden(chosen, seen)
+                    net_changes.find_moves()
                 yield from _add_rows(file, planner, iter(net_changes), chosen, header.revision)
             except errors.Compacted:
                 continue
@@ -152,7 +153,7 @@ def _replay(found: Effects, keys: Selection, chosen: Revisions, only_deletions: 
             continue
         events = [event for event in response._wire if event.kv.mod_revision in chosen]
         found.add(map(_change, events))
-        found.add_moves(_moves(events))
+        found.note_events(events)
         progress.count(len(events), "changes read")
         seen.update(event.kv.mod_revision for event in events)
         reached = max(reached, response.revision)
@@ -178,14 +179,6 @@ def _change(event: pb.Event) -> Difference:
     if new is None or new.version != 1:  # a watch leaves out a previous value that has been compacted
         raise errors.Compacted
     return Difference(new.key, None, new)
-
-
-def _moves(events: list[pb.Event]) -> Iterator[tuple[bytes, bytes]]:
-    """The source and the destination of each move: a put, and right after it the deletion of a key with its content."""
-    for put, deletion in pairwise(events):
-        is_pair = deletion.type == pb.Event.DELETE and put.type == pb.Event.PUT
-        if is_pair and put.kv.mod_revision == deletion.kv.mod_revision and content(put.kv) == content(deletion.prev_kv):
-            yield deletion.kv.key, put.kv.key
 
 
 def _repeated(kvs: list[pb.KeyValue], chosen: Revisions) -> Steps[set[bytes]]:

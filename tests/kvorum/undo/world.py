@@ -32,7 +32,6 @@ class World:
         self.store = Store()
         self.operations, self.request_bytes = operations, request_bytes
         self.states: dict[int, Keys] = {1: {}}
-        self.order: dict[int, list[bytes]] = {}  # the keys of each transaction, in the order of its operations
         self.leases: dict[int, int] = {}  # the TTLs
         self.lease_ends: list[pb.Change] = []
         self.own: list[int] = []  # the revisions that the steps have made
@@ -47,10 +46,7 @@ class World:
         return self.states[self.revision]
 
     def write(self, request: Any) -> Any:
-        before = self.revision
         response = self.store.write(request)
-        if isinstance(request, pb.TxnRequest) and self.revision > before:
-            self.order[self.revision] = [one.request_put.key or one.request_delete_range.key for one in request.success]
         self.states[self.revision] = {kv.key: kv for kv in self.store.range(b"\0", b"\0").kvs}
         return response
 
@@ -146,7 +142,7 @@ class World:
     def _events(self, revision: int) -> Iterator[pb.Event]:
         old = self.states[revision - 1]
         new = self.states[revision]
-        for key in dict.fromkeys([*self.order.get(revision, ()), *sorted(old | new)]):
+        for key in sorted(old | new):
             if old.get(key) != new.get(key):
                 yield pb.Event(
                     type=pb.Event.PUT if key in new else pb.Event.DELETE,

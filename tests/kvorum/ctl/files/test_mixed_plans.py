@@ -187,9 +187,18 @@ class Trial:
         spans = Revisions.of(chosen).spans
         sources: dict[bytes, bytes] = {}
         for revision in (one for first, last in spans if first > compacted for one in range(first, last + 1)):
-            for new, old in pairwise(key for key in self.world.order.get(revision, ()) if key in expected):
-                moved = self.value(old, revision - 1)
-                if self.value(old, revision) is None and moved is not None and self.value(new, revision) == moved:
+            changes = [(key, self.value(key, revision - 1), self.value(key, revision)) for key in sorted(expected)]
+            deleted = [(key, old) for key, old, new in changes if old is not None and new is None]
+            now = self.world.states[revision]
+            moves = []
+            for new in (key for key in sorted(expected) if key in now and now[key].mod_revision == revision):
+                twin = next((one for one in deleted if one[1] == now[new].value), None)
+                if twin is None:
+                    break
+                deleted.remove(twin)
+                moves.append((twin[0], new))
+            else:
+                for old, new in moves:
                     sources[new] = sources.get(old, old)
         skipped = {key for key, change in expected.items() if change and change[0] == "conflict"}
         kept: set[bytes] = set()
@@ -317,10 +326,22 @@ def test_the_undo_of_a_move_and_its_undo_keep_each_value_somewhere(source: bytes
         assert values <= {kv.value for kv in world.states[revision].values()}
 
 
+@pytest.mark.parametrize("is_restricted", [False, True])
 @pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize("names", [[b"a/", b"b/"], [b"b/", b"a/"], [b"a/", b"tmp/", b"b/"]])
-def test_the_undo_of_a_move_keeps_the_destination_of_a_skipped_source(names, is_late: bool, tmp_path: Path) -> None:
-    """The source is created again before the undo is planned, or before it is resumed."""
+def test_the_undo_of_a_move_keeps_the_destination_of_a_skipped_source(
+    names, is_late: bool, is_restricted: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The source is created again before the undo is planned, or before it is resumed.
+
+    A restricted user may read only the moved prefixes, so each of them has its own watch.
+    """
+
+    def parts_of(keys: Selection):
+        yield None
+        return [Selection(name) for name in sorted(names)] if is_restricted else [keys]
+
+    monkeypatch.setattr("kvorum.undo.readable.parts_of", parts_of)
     world = World(4, 2000)
     for number in b"1", b"2", b"3":
         world.put(names[0] + number, b"equal")
