@@ -1,7 +1,8 @@
 """Finds valid YAML that does not mean what it appears to, such as `password: &Xy7z`, whose value is empty.
 
-Text that would be lost or misread is refused. Three things are common in sound files, so they keep YAML's meaning and
-get a warning: a block without lines, an unused anchor before a value, and a character like a space in a text. Pure.
+Text that would be lost or misread is refused. Four things are common in sound files, so they keep YAML's meaning and
+get a warning: a block without lines, an unused anchor before a value, a character like a space in a text, and a comment
+in an East Asian script in place of a value. Pure.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _AT_EDGE = re.compile(f"^{_SPACE}|{_SPACE}$")
 _AS_SEPARATOR = re.compile(rf"^(?:-|\S+:){_SPACE}")
 _BEFORE_COMMENT = re.compile(f"{_SPACE}#+ ")
 _BESIDE_SYNTAX = re.compile(f"{_AT_EDGE.pattern}|:{_SPACE}| -{_SPACE}|{_SPACE}#")
-_ATTACHED_COMMENT = re.compile(r"[ \t]*#++\S")
+_ATTACHED_COMMENT = re.compile(r"[ \t]*#++([^\s#]+)")
 _QUOTE = "If it is part of the text, quote that"
 _COMMENT_AS_VALUE = f'# begins a comment, so the value is empty. {_QUOTE}. For an empty value, write ""'
 
@@ -64,8 +65,8 @@ class Pitfalls:
             self._unused_anchors.setdefault(event.anchor, []).append(event)
         if event.tag == "!":
             raise _mistake(event, f"YAML reads ! as a tag, and drops it. {_QUOTE}")
-        if not event.value and _ATTACHED_COMMENT.match(self._after(event.end_mark)):
-            raise _mistake(event, _COMMENT_AS_VALUE)
+        if not event.value:
+            self._check_comment(event, self._after(event.end_mark))
         if not event.value.isascii():
             self._check_spaces(event, is_key)
 
@@ -78,9 +79,9 @@ class Pitfalls:
         if not isinstance(value, yaml.ScalarEvent) or value.value or value.style or value.tag or value.anchor:
             return
         rest = self._after(key.end_mark).lstrip()
-        if rest.startswith(":") and _ATTACHED_COMMENT.match(rest, 1):  # libyaml puts this value on a later line
-            raise _mistake(key, _COMMENT_AS_VALUE)
-        if not rest.startswith(":"):
+        if rest.startswith(":"):
+            self._check_comment(key, rest[1:])  # libyaml puts this value on a later line
+        else:
             problem = f"{EXCERPT} within braces has no value: write `key: value`, with the space"
             advice = "If the braces are part of a value, quote that"
             raise FileError(key.start_mark.line + 1, f"{problem}. {advice}", repr(name[:100]))
@@ -113,7 +114,17 @@ class Pitfalls:
             for event in events:
                 splits_word = re.match(r"&[\w-]++\S", self._after(event.start_mark)) is not None
                 self._report(event, problem, is_mistake=splits_word or not event.value)
-        return [f"line {line}: {problem}" for line, problem in sorted(self._warnings)]
+        return [f"line {line}: {problem}" for line, problem in sorted(set(self._warnings))]
+
+    def _check_comment(self, event: Any, rest: str) -> None:
+        """Report an empty value if the `rest` of its line is a comment without a space after the #.
+
+        It gets only a warning if the comment's first word has Chinese, Japanese or Korean letters. Such comments are
+        usually written without the space, and passwords are not typed in those scripts.
+        """
+        if comment := _ATTACHED_COMMENT.match(rest):
+            is_prose = any(one.isalpha() and unicodedata.east_asian_width(one) == "W" for one in comment[1])
+            self._report(event, _COMMENT_AS_VALUE, is_mistake=not is_prose)
 
     def _check_spaces(self, event: Any, is_key: bool) -> None:
         """Report a character in an unquoted scalar that looks like a space, such as U+00A0, but is text in YAML.

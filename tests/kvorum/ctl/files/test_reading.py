@@ -120,6 +120,9 @@ def test_only_a_string_is_base64(form):
     [
         ("a: &me too", "a", "too", "anchor"),
         ("a: |-", "a", "", "block"),
+        ("a: #不设置密码", "a", "", "comment"),
+        ("a: #Redisのパスワード", "a", "", "comment"),
+        ("{a: #비밀번호\n}", "a", "", "comment"),
         ("a: 1\xa0", "a", "1\xa0", "U+00A0"),
         ("a: Issue\xa0#1", "a", "Issue\xa0#1", "U+00A0"),
         ("a: b:\xa01", "a", "b:\xa01", "U+00A0"),
@@ -199,6 +202,8 @@ def test_what_a_dump_loses_is_counted():
         ("a: ! grep x\n", "line 1: .* tag"),
         ("a: 1\npassword: #Xy7z9\n", "line 2: # begins a comment.* quote"),
         ("db: {password: #Xy7z9\n  , user: a}\n", "line 1: # begins a comment"),
+        ("password: #Xy7z9 #密码\n", "line 1: # begins a comment"),
+        ("password: #Pä5€🔑\n", "line 1: # begins a comment"),
         ("password: ##Xy7z9\n", "line 1: # begins a comment"),
         ("colors:\n  - #fff\n", "line 2: # begins a comment"),
         ("a: 1\xa0# one\n", "line 1: .*no-break space"),
