@@ -177,14 +177,13 @@ class Printer:
         """
         said = response or pb.WatchResponse(canceled=True, header=pb.ResponseHeader())
         shown = pb.WatchResponse(canceled=True, compact_revision=said.compact_revision, header=said.header)
-        self._watch(shown, by_client=response is None)
+        self._watch(shown)
 
-    def _watch(self, response: pb.WatchResponse, *, by_client: bool = False) -> None:
-        """Print a watch's response. If the client has refused the watch (`by_client`), JSON has null events."""
+    def _watch(self, response: pb.WatchResponse) -> None:
         if self.format == "json":
             shown = {
                 "Header": go_format.as_json(response.header),
-                "Events": None if by_client else [go_format.as_json(event) for event in response.events],
+                "Events": [go_format.as_json(event) for event in response.events] or None,
                 "CompactRevision": response.compact_revision,
                 "Canceled": response.canceled,
                 "Created": False,
