@@ -144,7 +144,8 @@ class Timeline:
                 with closing(self._revisions(first, last)) as revisions:
                     for revision in revisions:
                         count -= bool(revision.total)
-                        if not count or self._skipped_bytes > SKIPPED_BYTES_MAX:
+                        # The page needs the other half for its last window, which also has older revisions.
+                        if not count or self._skipped_bytes > SKIPPED_BYTES_MAX // 2:
                             last = revision.number
                             break
             except errors.Compacted as error:

@@ -222,6 +222,19 @@ def test_a_search_for_deletions_stops_within_a_window(client, monkeypatch):
 
 
 @pytest.mark.soak
+def test_a_newer_page_of_deletions_reaches_back_to_the_page_before(client, monkeypatch):
+    monkeypatch.setattr(timeline, "SKIPPED_BYTES_MAX", 20_000)
+    monkeypatch.setattr(timeline, "KEPT_BYTES", 2500)
+    monkeypatch.setattr(timeline, "FIRST_WINDOW", 5)
+    revisions = [write(client, txn.put("busy/k", "x" * 1000)) for _ in range(40)]
+    for before in revisions[:10]:
+        until = timeline.Timeline(client, b"busy/", before, 0, only_deletions=True).end_of_next(500)
+        search = timeline.Timeline(client, b"busy/", until, 0, only_deletions=True)
+        assert not list(search)
+        assert search.unsearched <= before < until
+
+
+@pytest.mark.soak
 def test_on_etcd_a_jump_says_that_it_needs_kvorum(page, etcd):
     with browser.console(etcd, "--command-timeout=20s") as url:
         for path in "seek?at=10m", "seek?at=5", "seek-version?encoded=61&at=10m", "newer?until=1", "select?add=2":
