@@ -8,22 +8,17 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from time import monotonic
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum._client.steps import NextPart, Steps, WatchOnce
+from kvorum._client.steps import NextPart, Steps
 from kvorum._shared.cli import progress
 from kvorum.core import api
-from kvorum.core.watch import WatchOptions
 from kvorum.undo.results import Difference
 from kvorum.undo.selection import Selection
 
 LOOKUP_KEYS = 128
 """How many keys one transaction looks up. It is the default of --max-txn-ops."""
-
-_HISTORY_SECONDS = 10.0
-"""How long was_deleted_after() waits for a watch's response."""
 
 Pages = Callable[[], Steps[Iterable[pb.KeyValue] | None]]
 """A function whose steps return the next keys of a range, or None after the last."""
@@ -154,26 +149,6 @@ def newest(start: bytes, *revisions: int) -> Steps[pb.ResponseHeader]:
             f"{errors.FutureRevision.text}: {max(revisions)} is after the newest revision, {header.revision}"
         )
     return header
-
-
-def was_deleted_after(keys: Selection, revision: int) -> Steps[bool]:
-    """Whether the cluster's history shows the deletion of one of the keys after `revision`. False after a timeout."""
-    present = (yield from newest(keys.start)).revision
-    while revision < present:
-        options: WatchOptions = {"start_revision": revision + 1, "filters": ["noput"]}
-        if not keys.exact:
-            options["range_end"] = keys.range[1]
-        try:
-            response = yield WatchOnce(keys.start, monotonic() + _HISTORY_SECONDS, options, requests_progress=True)
-        except errors.Compacted as error:
-            revision = max(error.compact_revision - 1, revision + 1)
-            continue
-        if response is None:
-            return False
-        if response.events:
-            return True
-        revision = max(revision, response.revision)
-    return False
 
 
 class Diff:

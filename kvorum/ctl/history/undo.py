@@ -29,7 +29,7 @@ from kvorum.ctl.history import archives, saved_plans
 from kvorum.ctl.history.comparing import Side
 from kvorum.ctl.values.difference import LINE_BYTES
 from kvorum.undo import Conflict, Difference, Plan
-from kvorum.undo.reading import Merge, check_revision, was_deleted_after
+from kvorum.undo.reading import Merge, check_revision
 from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
 
@@ -233,10 +233,7 @@ def undo(
         with plan, ExitStack() as ending:
             ending.callback(begin_clean_up)
             if plan._selects_nothing:
-                # A mistyped selection has no history, unlike one whose keys an earlier run has deleted.
-                if reverted or not run(client, was_deleted_after(keys, plan.revision)):
-                    raise _nothing_selected(out, keys, reverted, plan.revision)
-                warn(f"the keys were created after revision {plan.revision}. To restore them, undo to a later moment")
+                raise _nothing_selected(out, keys, reverted, plan.revision)
             with progress.task("Listing the plan"):
                 if not force:
                     refuse_neighbours(plan, keys)

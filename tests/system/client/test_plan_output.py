@@ -193,10 +193,6 @@ def test_an_undo_to_a_moment_fails_only_if_it_selects_no_key(ctl, client, state_
             code, out, err = ctl(f"undo {moment} {keys} --yes")
             assert (code, out, "there is no key" in err) == (1, "", True)
     assert [ctl(f"undo --to-revision {revision} {keys} --yes").code for keys in ("--prefix app/", "app/key")] == [0, 0]
-    assert ctl(f"undo --to-revision {revision - 1} --prefix app/ --yes").code == 0
-    for keys, expected in ("--prefix app/", 0), ("app/key", 0), ("--prefix ap/", 1), ("app/", 1):
-        code, _, err = ctl(f"undo --to-revision {revision - 1} {keys} --yes")
-        assert (code, "undo to a later moment" in err) == (expected, not expected), "a repetition succeeds"
     assert list(state_home.iterdir()) == []
 
 
