@@ -177,13 +177,14 @@ class Printer:
         """
         said = response or pb.WatchResponse(canceled=True, header=pb.ResponseHeader())
         shown = pb.WatchResponse(canceled=True, compact_revision=said.compact_revision, header=said.header)
-        self._watch(shown)
+        self._watch(shown, by_client=response is None)
 
-    def _watch(self, response: pb.WatchResponse) -> None:
+    def _watch(self, response: pb.WatchResponse, *, by_client: bool = False) -> None:
+        """Print a watch's response. If the client has refused the watch (`by_client`), JSON has null events."""
         if self.format == "json":
             shown = {
                 "Header": go_format.as_json(response.header),
-                "Events": [go_format.as_json(event) for event in response.events] or None,
+                "Events": None if by_client else [go_format.as_json(event) for event in response.events],
                 "CompactRevision": response.compact_revision,
                 "Canceled": response.canceled,
                 "Created": False,

@@ -183,11 +183,9 @@ def test_watches_that_are_typed_print_what_etcdctl_prints(cluster: Cluster, etcd
 def as_in_3_7(printed: Printed) -> Printed:
     """The output of the tests' etcdctl 3.5, as 3.7 and kvorumctl print it.
 
-    In the format `fields`, they omit a revision of 0. In JSON, they add a watch's CancelReason, and have null for
-    no events.
+    In the format `fields`, they omit a revision of 0. In JSON, they add a watch's CancelReason.
     """
     out = printed.out.replace('"Revision" : 0\n', "")
-    out = out.replace('"Events":[]', '"Events":null')
     return printed._replace(out=out.replace('"Created":false}', '"Created":false,"CancelReason":""}'))
 
 
