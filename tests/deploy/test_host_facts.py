@@ -109,6 +109,7 @@ def test_a_guarded_removal_fails_only_if_the_quorum_needs_the_member(facts, monk
     monkeypatch.setattr(steps, "ctl_variables", lambda _: {})
     monkeypatch.setattr(steps, "call", lambda _, step: calls.append(step["kind"]) or {})
     step = {"kind": "Remove", "says": "remove it", "remedy": "", "member": "1", "guarded": True}
-    with pytest.raises(steps.Failure, match="the links") if answer is Answer.NO else contextlib.nullcontext():
+    refusal = pytest.raises(steps.Failure, match=r"the links\n.*`kvorumctl member remove 1`")
+    with refusal if answer is Answer.NO else contextlib.nullcontext():
         steps.execute({"steps": [step], "wait_seconds": 0})
     assert calls == ([] if answer is Answer.NO else ["Remove"])

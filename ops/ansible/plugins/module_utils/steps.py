@@ -74,7 +74,10 @@ def _remove(request: Json, step: Json) -> None:
         if done.returncode != _QUORUM_NEEDS_IT:
             break
         if time.monotonic() > deadline:
-            raise Failure(f"it stays a member: {done.stdout.strip()}")
+            raise Failure(
+                f"it stays a member: {done.stdout.strip()}\nCorrect that. If a firewall only blocks the client ports "
+                f"between healthy members, run `kvorumctl member remove {step['member']}`"
+            )
         time.sleep(1)
     _call(request, step)
 
