@@ -46,7 +46,8 @@ def test_a_survivor(playbook):
         assert state.counts["Force"] == 1
 
 
-@pytest.mark.parametrize("members", [1, pytest.param(3, marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("members", [1, 3])
 def test_a_move(members):
     moving = Playbook(members)
     moving.start_etcd("h1", "h4")

@@ -98,8 +98,7 @@ def test_the_client_puts_gets_holds_a_lease_and_watches(program: list[str], clus
         assert client.get("minimal/greeting") == (None, None)
 
 
-@pytest.mark.soak(except_for=["go"])
-@pytest.mark.integration
+@pytest.mark.soak
 def test_the_client_works_while_the_first_listed_member_is_down(program: list[str], tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
 
@@ -193,7 +192,7 @@ def run_suite(driver: list[str], *, whole: bool = False) -> subprocess.Completed
     return run("sh", "-ec", f"{export}\n{command.replace(PYTHON, shlex.quote(sys.executable))}")
 
 
-@pytest.mark.integration
+@pytest.mark.soak
 def test_the_suite_runs_an_external_driver(tmp_path: Path) -> None:
     started = tmp_path / "started"
     driver = tmp_path / "my driver"

@@ -216,7 +216,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
     assert first.digest != other.digest
 
 
-@pytest.mark.integration
+@pytest.mark.soak
 def test_a_seed_does_not_depend_on_the_hash_seed() -> None:
     """T5: nothing may depend on the order of a set, neither in the simulator nor in the shipped code."""
     program = (

@@ -94,6 +94,7 @@ def test_a_failure_stops_nothing_else_and_a_second_run_continues(project: Projec
     assert project.run(SECOND, again=True) == (True, ["b"])
 
 
+@pytest.mark.soak
 def test_a_result_outlasts_commits_until_an_input_changes(project: Project, capsys) -> None:
     commit = results.version(project.root)
     assert project.run(SECOND) == (True, ["b"])
@@ -236,6 +237,7 @@ def test_the_version_changes_with_each_commit_edit_and_new_file(project: Project
     assert results.version(project.root) == versions[-1]
 
 
+@pytest.mark.soak(except_for=["skip"])
 @pytest.mark.parametrize(
     ("tests", "builds", "told"),
     [

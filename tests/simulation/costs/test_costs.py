@@ -106,13 +106,8 @@ def fill_the_leaders_link(rate, *, is_one_down=False):
         return three.load.calls
 
 
-@pytest.mark.parametrize(
-    "rate",
-    [
-        pytest.param(24_000, marks=pytest.mark.integration),
-        *(pytest.param(rate, marks=pytest.mark.soak) for rate in (28_000, 36_000, 48_000)),
-    ],
-)
+@pytest.mark.soak
+@pytest.mark.parametrize("rate", [24_000, 28_000, 36_000, 48_000])
 def test_offers_leave_a_full_link_to_the_entries(rate, monkeypatch):
     """The model is a leader that makes no offers."""
     calls = fill_the_leaders_link(rate)

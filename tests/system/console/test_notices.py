@@ -39,7 +39,7 @@ def age_notice():
     return str(templates.get_template("parts.html").module.age("The sizes of folders were", 754))
 
 
-@pytest.mark.soak(except_for=["320"])
+@pytest.mark.soak
 @pytest.mark.parametrize("width", [320, 420])
 def test_no_notice_covers_text_or_moves_the_page(page, url, client, width):
     for number in range(20):

@@ -3,9 +3,12 @@
 import re
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.system.console.pages import shows
 
 
+@pytest.mark.soak
 def test_no_page_shows_a_revision_or_a_version_with_separators(page, url, client):
     """Apart from the rates in charts, all counts stay below 1000, so any number with a separator is a fault."""
     with ThreadPoolExecutor(32) as pool:

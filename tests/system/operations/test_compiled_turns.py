@@ -69,6 +69,7 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("protocol", ["grpc", "native"])
 def test_modules_that_run_for_every_update_are_compiled(cluster, protocol):
     log, current = cluster.directory / "calls", cluster.directory / "current"

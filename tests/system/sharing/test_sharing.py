@@ -80,7 +80,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.mark.soak(
     except_for=[
-        "import-beside-3-kb-native",
         "untaken-branch-json",
         "call-behind-slow-list-grpc",
         "many-listers-native",
