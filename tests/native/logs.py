@@ -140,6 +140,12 @@ def peek(directory: Path) -> State:
     return State(HardState(*last.hard), tuple(entries))
 
 
+def peek_last_index(directory: Path) -> int:
+    """The index of the log's last entry, also if that has been released."""
+    _, places = journal_module._load(directory, (CLUSTER, MEMBER), (0, 0))
+    return places.last_index
+
+
 def build(directory: Path, calls: Sequence[Call], segment_bytes: int = SMALL) -> Expected:
     """Append `calls` to a new log, each a group of its own, and close it."""
     expected = Expected()

@@ -22,7 +22,7 @@ from storage.log.entry import Entry, HardState
 from storage.log.wal import WriteAheadLog
 
 from .disk import CREATE, REMOVE, RENAME, SYNC, SYNC_DIR, WRITE, Crash, Disk, Op, crash, watched
-from .logs import SMALL, Call, Expected, State, open_journal, peek, random_call, state_of, steps
+from .logs import SMALL, Call, Expected, State, open_journal, peek, peek_last_index, random_call, state_of, steps
 
 
 def work(journal: WriteAheadLog, disk: Disk, dice: random.Random, expected: Expected, calls: int) -> None:
@@ -48,18 +48,17 @@ def noted(ops: list[Op], name: str) -> int:
     return max((op.offset for op in ops if op.name == name), default=0)
 
 
-def same_log(found: State, expected: State) -> bool:
-    """Equal, but for entries that were released: they may be missing at the front."""
-    if not found.entries:
-        return found.hard == expected.hard
-    first = found.entries[0].index
-    return found.hard == expected.hard and found.entries == tuple(e for e in expected.entries if e.index >= first)
+def same_log(found: State, released: int, expected: State) -> bool:
+    """Equal, but for the `released` entries that are missing at the front. That may be all of them."""
+    return len(expected.entries) >= released and found == State(expected.hard, expected.entries[released:])
 
 
-def records_found(found: State, expected: Expected, at_least: int, at_most: int) -> int:
-    """How many records `found` stands for."""
+def records_found(directory: Path, expected: Expected, at_least: int, at_most: int) -> int:
+    """How many records the log in `directory` stands for."""
+    found = peek(directory)
+    released = found.entries[0].index - 1 if found.entries else peek_last_index(directory)
     for n in range(at_most, at_least - 1, -1):
-        if same_log(found, expected.states[n]):
+        if same_log(found, released, expected.states[n]):
             return n
     brief = (found.hard, [(entry.index, entry.term) for entry in found.entries])
     raise AssertionError(f"not a state between record {at_least} and {at_most}: {brief}")
@@ -86,7 +85,7 @@ def test_every_moment_of_a_life_with_switches_and_recycling(tmp_path: Path, seed
             directory = tmp_path / "left"
             left.put(directory)
             try:
-                records_found(peek(directory), expected, durable, handed)
+                records_found(directory, expected, durable, handed)
                 torn += any(isinstance(s, segments.Segment) and s.dirty for s in segments.walk(directory))
             finally:
                 shutil.rmtree(directory)
@@ -104,6 +103,7 @@ def test_crash_after_crash_and_in_the_middle_of_repair(tmp_path: Path, seed: int
     before: dict[str, bytes] = {}  # durable
     earlier: list[Op] = []  # changes of processes that died since, perhaps not all durable
     expected, durable = Expected(), 0
+    state = expected.states[0]
     for life in range(8):
         directory = tmp_path / f"life{life}"
         crash(earlier, before, None).put(directory)
@@ -112,7 +112,8 @@ def test_crash_after_crash_and_in_the_middle_of_repair(tmp_path: Path, seed: int
         with watched(disk):
             journal, found = open_journal(directory)
             begin = len(expected.states) - 1
-            assert same_log(state_of(journal, found), expected.states[begin])
+            assert state_of(journal, found) == state
+            assert same_log(state, found.prev[0], expected.states[begin])
             _any_step_of_opening(list(disk.ops), len(earlier), before, expected, durable, tmp_path, dice)
             opened = len(disk.ops)
             work(journal, disk, dice, expected, 16)
@@ -123,10 +124,10 @@ def test_crash_after_crash_and_in_the_middle_of_repair(tmp_path: Path, seed: int
         left = crash(ops, before, dice if power_loss else None, dice.choice((0.0, 0.3, 0.7, 1.0)))
         left.put(tmp_path / "left")
         state = peek(tmp_path / "left")
-        n = records_found(state, expected, durable, handed)
+        n = records_found(tmp_path / "left", expected, durable, handed)
         if power_loss:
             before, earlier, durable = left.files, [], 0
-            expected.states = [state]
+            expected.states = [expected.states[n]]
         else:
             earlier = ops
             del expected.states[n + 1 :]
@@ -151,7 +152,7 @@ def _any_step_of_opening(
             left = crash(ops[:k], before, dice, survival)
             if left.files:
                 left.put(tmp_path / "opening")
-                records_found(peek(tmp_path / "opening"), expected, found if k == len(ops) else durable, found)
+                records_found(tmp_path / "opening", expected, found if k == len(ops) else durable, found)
                 shutil.rmtree(tmp_path / "opening")
 
 
@@ -263,6 +264,13 @@ def test_a_recycled_file_s_old_records_are_never_read(tmp_path: Path) -> None:
     assert found.last_index == index
     assert reopened[0].read(index, index, 1 << 20)[0].data == b"%08d" % index * 20
     reopened[0].close()
+
+
+def test_a_log_without_entries_is_judged_by_its_last_index() -> None:
+    """The judge itself: a cut can remove all entries that were not released."""
+    empty = State(HardState(1), ())
+    log = State(HardState(1), tuple(Entry(1, i, 0, b"") for i in (1, 2, 3)))
+    assert [same_log(empty, released, log) for released in (0, 2, 3, 4)] == [False, False, True, False]
 
 
 def test_expected_states_are_what_steps_say() -> None:
