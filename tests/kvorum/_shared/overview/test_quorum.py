@@ -169,7 +169,11 @@ def test_no_voter_stops_if_a_hanging_disk_could_keep_a_useless_leader_in_office(
 
     def member(id):
         others = [other for other in range(1, 6) if other != id]
-        unreachable = (cut if id == 1 else []) + ([2] if state == "down" else [])
+        unreachable = []
+        if id == 1:
+            unreachable += cut
+        if state == "down":
+            unreachable.append(2)
         metrics = links(others, unreachable) | {"kvorum_raft_can_lead": int(id != 2)}
         return seen(id, error="timeout" if id == 2 and state != "hangs" else "", metrics=metrics, leader=leader)
 
