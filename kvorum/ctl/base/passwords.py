@@ -18,6 +18,7 @@ from kvorum.ctl.base.errors import Exit, Failure, warn
 _PASSWORDS = {"--password", "--new-user-password", "--dest-password", "--auth-jwt-token"}
 _USERS = {"--user", "--dest-user"}
 _FILE_BYTES_MAX = 1 << 16
+_NOT_TEXT = "the password is not text in UTF-8"
 
 
 class User(NamedTuple):
@@ -109,11 +110,28 @@ def without_passwords(args: Sequence[str]) -> list[str]:
 
 def _ask(prompt: str) -> str:
     if sys.stdin is not None and sys.stdin.isatty():
-        return getpass.getpass(prompt)
+        return _typed(prompt)
     print(prompt, flush=True)
     return _line()
 
 
+def _typed(prompt: str) -> str:
+    """The password that is typed at the terminal. Ctrl-D gives an empty one, as in etcdctl."""
+    try:
+        return getpass.getpass(prompt)
+    except EOFError:
+        print(file=sys.stderr)  # ends the prompt's line
+        return ""
+    except UnicodeError:
+        print(file=sys.stderr)
+        raise Failure(Exit.BAD_ARGS, _NOT_TEXT) from None
+
+
 def _line() -> str:
     """The next line of standard input, without its line ending."""
-    return "" if sys.stdin is None else sys.stdin.readline().removesuffix("\n").removesuffix("\r")
+    try:
+        line = "" if sys.stdin is None else sys.stdin.readline()
+        line.encode()  # fails for the escapes of bytes that could not be decoded
+    except UnicodeError:
+        raise Failure(Exit.BAD_ARGS, _NOT_TEXT) from None
+    return line.removesuffix("\n").removesuffix("\r")
