@@ -147,9 +147,10 @@ TILES = (
     ),
 )
 
-_SLOW = "|".join(SLOW_METHODS)
-_NATIVE_SECONDS = f'kvorum_native_call_duration_seconds_bucket{{type="unary",method!~"{_SLOW}"}}'
-_GRPC_SECONDS = f'grpc_server_handling_seconds_bucket{{grpc_type="unary",grpc_method!~"{_SLOW}|Lock|Campaign"}}'
+_UNTIMED = "|".join((*SLOW_METHODS, "AuthStatus"))
+"""Each idle client sends AuthStatus every 2 s, which would hide the latency of the applications' calls."""
+_NATIVE_SECONDS = f'kvorum_native_call_duration_seconds_bucket{{type="unary",method!~"{_UNTIMED}"}}'
+_GRPC_SECONDS = f'grpc_server_handling_seconds_bucket{{grpc_type="unary",grpc_method!~"{_UNTIMED}|Lock|Campaign"}}'
 """Members before 0.8.0 include the wait in the duration of Lock and Campaign."""
 _ROUND_TRIP = quantile(0.99, "etcd_network_peer_round_trip_time_seconds_bucket", "instance, To")
 _NATIVE_FAILED = rate('kvorum_native_calls_total{code!~"OK|Canceled"}')
@@ -203,7 +204,7 @@ GRAPHS = (
     ),
     graph(
         "Native request latency, p99",
-        "99th percentile of the latency of native calls, without streams, logins and maintenance.",
+        "99th percentile of the latency of native calls, without streams, logins, maintenance and connection checks.",
         "s",
         {"{{name}}": named(quantile(0.99, _NATIVE_SECONDS, "instance"))},
     ),
@@ -225,7 +226,8 @@ GRAPHS = (
     ),
     graph(
         "etcd API request latency, p99",
-        "99th percentile of the latency of unary gRPC requests, without locks, campaigns, logins and maintenance.",
+        "99th percentile of the latency of unary gRPC requests, without locks, campaigns, logins, maintenance and "
+        "connection checks.",
         "s",
         {"{{name}}": named(quantile(0.99, _GRPC_SECONDS, "instance"))},
     ),

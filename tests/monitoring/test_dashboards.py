@@ -390,6 +390,25 @@ def test_the_lag_does_not_depend_on_when_members_are_scraped(tmp_path: Path) -> 
     check({"in turn": (scraped_in_turn(), [expect(lag, dict.fromkeys(map(name_of, "abc"), 0))])}, tmp_path)
 
 
+@needs_promtool
+@pytest.mark.parametrize(
+    ("title", "histogram", "prefix"),
+    [
+        ("Native request latency, p99", "kvorum_native_call_duration_seconds_bucket", ""),
+        ("etcd API request latency, p99", "grpc_server_handling_seconds_bucket", "grpc_"),
+    ],
+)
+def test_idle_clients_do_not_hide_slow_requests(title: str, histogram: str, prefix: str, tmp_path: Path) -> None:
+    def bucket(method: str, bound: str) -> str:
+        return series(histogram, "a", le=bound, **{f"{prefix}type": "unary", f"{prefix}method": method})
+
+    samples = {bucket("AuthStatus", bound): "0+3000x22" for bound in ("0.005", "1", "+Inf")}
+    samples |= {bucket("Range", "0.005"): "0x22", bucket("Range", "1"): "0x22", bucket("Range", "+Inf"): "0+15x22"}
+    (latency,) = (query(panel) for panel in panels(OVERVIEW) if panel["title"] == title)
+    latency = latency.replace("$__rate_interval", "1m")
+    check({title: (samples, [expect(latency, {name_of("a"): 1})])}, tmp_path)
+
+
 def test_the_first_screen_has_all_tiles_and_the_leaders() -> None:
     first = {panel["title"] for panel in panels(OVERVIEW) if panel["gridPos"]["y"] + panel["gridPos"]["h"] <= 15}
     assert first >= {*tiles(OVERVIEW), "Leader"}
