@@ -29,7 +29,7 @@ class Traffic:
             return
         message = decode(frames[0][HEAD.size :], b"".join(frames[1:]))
         self.messages[message.type] += 1
-        if message.type is MessageType.HEARTBEAT and message.term >= self.term:
+        if message.type in (MessageType.APPEND, MessageType.HEARTBEAT) and message.term >= self.term:
             self.leader = sender
             self.term = message.term
         items = [mark.decode() for mark in _MARK.findall(message.data)]

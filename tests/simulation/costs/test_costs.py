@@ -51,7 +51,7 @@ def check_seed(seed):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(100))
+@pytest.mark.parametrize("seed", [*range(100), 555954303329])
 def test_fixed_seed(seed):
     check_seed(seed)
 
