@@ -112,14 +112,16 @@ class Measurements:
     def _from_native_calls(self) -> Iterator[tuple[str, float]]:
         """The metrics of native calls, summed over all methods.
 
-        The duration omits streams, which last as long as their clients want.
+        The duration omits streams, which last as long as their clients want. It also omits AuthStatus, which each idle
+        client sends every 2 s, and which would hide the latency of the applications' calls.
         """
         rows = native_calls.read(metrics_directory(self._config.run_dir))
-        unary = [row for method, row in enumerate(rows) if method not in (Method.WATCH, Method.RANGE_STREAM)]
+        untimed = (Method.WATCH, Method.RANGE_STREAM, Method.AUTH_STATUS)
+        timed = [row for method, row in enumerate(rows) if method not in untimed]
         yield "kvorum_native_calls_started_total", sum(row[native_calls.STARTED] for row in rows)
         yield "kvorum_native_calls_failed_total", sum(row[native_calls.ENDED][n] for row in rows for n in _FAILURES)
-        yield "kvorum_native_call_duration_seconds_count", sum(sum(row[native_calls.LASTED]) for row in unary)
-        yield "kvorum_native_call_duration_seconds_sum", sum(row[native_calls.SECONDS] for row in unary)
+        yield "kvorum_native_call_duration_seconds_count", sum(sum(row[native_calls.LASTED]) for row in timed)
+        yield "kvorum_native_call_duration_seconds_sum", sum(row[native_calls.SECONDS] for row in timed)
 
     def _pids(self) -> dict[str, int]:
         """The IDs of the node's running processes, by name; empty if they are unknown."""

@@ -59,7 +59,7 @@ def top(settings: Settings, once: bool, interval: float) -> None:
     STREAMS   open watch streams; each can carry many WATCHERS
     NATIVE    requests per second from kvorum's own clients
     FAILED/s  native requests per second that end in a server-side error
-    MEAN      mean latency of native requests, without streams
+    MEAN      mean latency of native requests, without streams and connection checks
     SHARE     a user's or address's part of all calls in the last 5 to 10 s
     TIME      time that the members spent on its reads and writes; the sort order
     """

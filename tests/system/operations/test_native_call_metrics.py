@@ -35,6 +35,13 @@ def page(cluster: Cluster) -> str:
     return cluster.http(0, "/metrics")[1]
 
 
+def reported(cluster: Cluster) -> dict[str, float]:
+    """The metrics that `kvorumctl top` gets."""
+    status = cluster.request(0, Method.STATUS, pb.StatusRequest(metrics=True))
+    assert isinstance(status, pb.StatusResponse)
+    return {each.name: each.value for each in status.metrics}
+
+
 @contextmanager
 def connected(cluster: Cluster, step: int) -> Iterator[zmq.Socket[bytes]]:
     with zmq.Context() as context, context.socket(zmq.DEALER) as client:
@@ -60,9 +67,17 @@ def test_calls_and_streams_are_counted_by_method_and_code(one: Cluster) -> None:
         ) + Counter(["unknown Unimplemented", "unknown Internal"])
         eventually(lambda: ended(one) - before == expected)
     assert one.metric(0, 'kvorum_native_call_duration_seconds_count{method="Put",type="unary"}') == 2
-    status = one.request(0, Method.STATUS, pb.StatusRequest(metrics=True))
-    assert isinstance(status, pb.StatusResponse)
-    assert {each.name: each.value for each in status.metrics}["kvorum_native_calls_failed_total"] == 1
+    assert reported(one)["kvorum_native_calls_failed_total"] == 1
+
+
+def test_the_checks_of_idle_clients_do_not_lower_the_mean_latency(one: Cluster) -> None:
+    before = ended(one)
+    timed_before = reported(one)["kvorum_native_call_duration_seconds_count"]
+    with connected(one, local.STEP_NATIVE) as client:
+        client.send(b"".join(wire.encode(Method.AUTH_STATUS, Kind.CALL, 0, id, b"") for id in range(1, 21)))
+        eventually(lambda: (ended(one) - before)["AuthStatus OK"] == 20)
+    timed = reported(one)["kvorum_native_call_duration_seconds_count"] - timed_before
+    assert timed == 1  # the first Status
 
 
 def test_a_watch_stream_ends_by_an_error_by_its_client_or_with_its_connection(one: Cluster) -> None:
