@@ -12,19 +12,21 @@ Commands (N and M are members; commands joined by `;` belong to one turn of the 
 
     cluster nodes=3 [learners=1] [election_ticks=10 ...]
                                                a new cluster with this Config; member n times out n - 1 ticks later
-    disk N terms=1,1,2 [term= vote= commit=]   restart N with these data on its disk campaign N | tick N [count] |
-    propose N DATA [context] | read N CONTEXT | transfer N M | eligible N yes|no change N v4 l5 r2 [context=DATA]
-    propose at N: make 4 a voter, 5 a learner, remove 2 join N                                     start a new member
-    with an empty disk release N INDEX                            N's store is durable up to INDEX, and its log releases
-    these entries snapshot N M [index]                       give M a snapshot of N's store, up to index or all that N
-    has applied ended N M                                  tell N that the transfer of M's snapshot has ended, with or
-    without success turn N                                     take one turn; every other command does this by itself
-    deliver N [from=M] [type=T] [at=K]         deliver all waiting messages for N, or only these (the Kth one), in one
-    turn repeat N [from=M] [type=T] [at=K]          the same, and keep the messages for another delivery drop N [from=M]
-    [type=T] [at=K]            lose these messages sync N [count]                             complete all pending
-    writes of N, or the oldest ones stabilize [N M ...]                        turns, deliveries and syncs until nothing
-    changes; no time passes cut N M | cut N | heal                     cut links in both directions; `cut N`: all links
-    of N crash N [down=count]                       kill and restart; pending writes are lost, except the oldest `count`
+    disk N terms=1,1,2 [term= vote= commit=]   restart N with these data on its disk
+    campaign N | tick N [count] | propose N DATA [context] | read N CONTEXT | transfer N M | eligible N yes|no
+    change N v4 l5 r2 [context=DATA]           propose at N: make 4 a voter, 5 a learner, remove 2
+    join N                                     start a new member with an empty disk
+    release N INDEX                            N's store is durable up to INDEX, and its log releases these entries
+    snapshot N M [index]                       give M a snapshot of N's store, up to index or all that N has applied
+    ended N M                                  tell N that the transfer of M's snapshot has ended, successful or not
+    turn N                                     take one turn; every other command does this by itself
+    deliver N [from=M] [type=T] [at=K]         deliver N's waiting messages, or only these (the Kth one), in one turn
+    repeat N [from=M] [type=T] [at=K]          the same, and keep the messages for another delivery
+    drop N [from=M] [type=T] [at=K]            lose these messages
+    sync N [count]                             complete all pending writes of N, or the oldest ones
+    stabilize [N M ...]                        turns, deliveries and syncs until nothing changes; no time passes
+    cut N M | cut N | heal                     cut links in both directions; `cut N`: all links of N
+    crash N [down=count]                       kill and restart; pending writes are lost, except the oldest `count`
     status [N ...] | members [N ...] | log N   show the state
 
 After `quiet`, the rest of a block shows only roles, commits and reads. In the output, `n1@2 → n3` is a message of term
