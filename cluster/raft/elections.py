@@ -265,7 +265,7 @@ class Elections:
         """Send the commit index to a candidate that may not know that a membership change is committed. It would
         otherwise wait for the votes of removed members, and might never win."""
         index = min(self.log.committed, m.index)
-        if index >= self.log.first_index:
+        if index and index >= self.log.first_index - 1:  # the log keeps the term of the last entry that it has released
             term = self.log.term(index)
             self._send(Message(MessageType.COMMITTED, m.sender, self.id, self.term, index=index, log_term=term))
 

@@ -203,6 +203,11 @@ def test_further_fixed_seeds_keep_the_promises(first: int) -> None:
         keeps_its_promises(seed)
 
 
+@pytest.mark.soak
+def test_the_last_voter_learns_of_a_removal_from_a_member_that_has_released_it() -> None:
+    keeps_its_promises(785681308375)
+
+
 def test_members_agree_on_the_times_that_go_back() -> None:
     run = Run(FIRST_NEW_SEED + 1, seconds=5)
     assert run.go().wrong == []
