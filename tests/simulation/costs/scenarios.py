@@ -149,8 +149,12 @@ class Cluster:
         check(leads, f"rest: the preferred member does not lead after {seconds:g} s")
 
     def check_rest(self) -> None:
-        """Once the express connections are back, nothing may change."""
-        self.site.wait(self.limits.probation_seconds + self.limits.silence_ms / 1000)
+        """Once the express connections are back, nothing may change.
+
+        The members may already serve over their return paths before they have dialled again. The handshakes and probes
+        of the two new connections take several ticks and round trips, for which an election timeout is allowed.
+        """
+        self.site.wait(self.limits.probation_seconds + self.limits.silence_ms / 1000 + self.election)
         opened = self.network.opened
         term = self.traffic.term
         self.site.wait(max(self.limits.unconfirmed_seconds / 2, 3 * self.election))

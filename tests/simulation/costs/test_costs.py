@@ -51,7 +51,7 @@ def check_seed(seed):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", [*range(100), 555954303329])
+@pytest.mark.parametrize("seed", [*range(100), 555954303329, 562224385813])
 def test_fixed_seed(seed):
     check_seed(seed)
 
