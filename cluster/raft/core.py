@@ -353,11 +353,7 @@ class Raft(ReadIndexes):
         This member needs a snapshot that reaches that entry. While there is no leader, `to` may have the entry without
         knowing that it is committed. It would then not apply the entry, and could not provide such a snapshot.
         """
-        index = self.log.first_index - 1
-        if index:
-            self._send(
-                Message(MessageType.COMMITTED, to, self.id, self.term, index=index, log_term=self.log.term(index))
-            )
+        self._send_committed(to, self.log.first_index - 1)
 
     def release(self, index: int) -> None:
         """Compact the log up to `index`. This member's store must have applied these entries durably.
@@ -415,6 +411,8 @@ class Raft(ReadIndexes):
             self._send(Message(MessageType.APPEND_REPLY, message.sender, self.id, self.term))
         elif message.type is MessageType.PRE_VOTE:
             self._send(Message(MessageType.PRE_VOTE_REPLY, message.sender, self.id, self.term, reject=True))
+        elif message.type is MessageType.PRE_VOTE_REPLY:
+            self._inform_refuser(message)
         elif message.type is MessageType.PROPOSE:
             self._reject_proposal(message, DropReason.NO_LEADER)
         elif message.type is MessageType.READ_INDEX:

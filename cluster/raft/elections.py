@@ -207,7 +207,7 @@ class Elections:
         if self._hurry and self._prevails(m):  # after a leader's crash, rank decides between two pre-candidates
             granted = False
         if self._may_lack_change(m, granted):
-            self._send_committed(m)
+            self._send_committed(m.sender, min(self.log.committed, m.index))
         if m.type is MessageType.PRE_VOTE:
             term = m.term if granted else self.term
             self._send(Message(MessageType.PRE_VOTE_REPLY, m.sender, self.id, term, reject=not granted))
@@ -261,18 +261,23 @@ class Elections:
             return not granted
         return m.type is MessageType.PRE_VOTE and 0 < self.log.configurations.since <= m.index
 
-    def _send_committed(self, m: Message) -> None:
-        """Send the commit index to a candidate that may not know that a membership change is committed. It would
-        otherwise wait for the votes of removed members, and might never win."""
-        index = min(self.log.committed, m.index)
+    def _send_committed(self, to: int, index: int) -> None:
+        """Tell a member that entry `index` is committed, unless the log no longer has that entry's term."""
         if index and index >= self.log.first_index - 1:  # the log keeps the term of the last entry that it has released
             term = self.log.term(index)
-            self._send(Message(MessageType.COMMITTED, m.sender, self.id, self.term, index=index, log_term=term))
+            self._send(Message(MessageType.COMMITTED, to, self.id, self.term, index=index, log_term=term))
+
+    def _inform_refuser(self, m: Message) -> None:
+        """Send the commit index to a member that has refused this member's pre-vote. It may have the most up-to-date
+        log without knowing that its promotion is committed. It would then neither vote nor campaign."""
+        if m.reject and self.role is Role.PRE_CANDIDATE and self.log.configurations.since:
+            self._send_committed(m.sender, self.log.committed)
 
     def _on_vote_reply(self, m: Message) -> None:
         if m.type is MessageType.VOTE_REPLY:
             asked = self.role is Role.CANDIDATE
         else:
+            self._inform_refuser(m)
             # A grant carries the term that was asked for, so one with another term belongs to an earlier campaign.
             asked = self.role is Role.PRE_CANDIDATE and (m.reject or m.term == self.term + 1)
         if asked:

@@ -29,6 +29,9 @@ duplicate is applied once. A removal has four traps:
   change is applied only when this member's WAL records that it is committed.
 - A removed member's vote can still be needed, so it exits only after a remaining member knows of the removal.
 
+A promotion has one more: a new voter that has missed the commit still takes itself for a learner. If its log is the
+most up-to-date, it refuses every candidate and never campaigns. So a candidate answers a refusal with its commit index.
+
 The rules are those of etcd-io/raft's package confchange. Pure.
 """
 
