@@ -126,8 +126,11 @@ def test_offers_leave_a_full_link_to_the_entries_while_a_voter_is_down(monkeypat
 def test_the_judge_finds_offers_on_a_full_link(monkeypatch):
     monkeypatch.setattr(Leadership, "_due_index", lambda self, progress: 0)
     calls = fill_the_leaders_link(24_000)
+    monkeypatch.setattr(Offers, "choose", lambda self, distances: None)
+    model = fill_the_leaders_link(24_000)
+    check_overload(model, model)
     with pytest.raises(Violation, match=r"^overload:"):
-        check_overload(calls, calls)
+        check_overload(calls, model)
 
 
 @pytest.mark.soak(except_for=["30-49"])
