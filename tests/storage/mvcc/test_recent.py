@@ -18,7 +18,7 @@ KEYS = [b"k%02d" % number for number in range(12)]
 def change(store: Store, dice: random.Random) -> list[list]:
     """Write a run of keys in some way, and return all KeyValues after each new revision."""
     first = dice.choice([0, dice.randrange(len(KEYS))])
-    keys = [key for key in KEYS[first:] if dice.random() < 0.9] or KEYS
+    keys = [key for key in KEYS[first:] if dice.random() < 0.9] or list(KEYS)
     if dice.random() < 0.1:
         dice.shuffle(keys)
     sizes = dice.choices([3, 2 * row_keys.LARGE_BYTES], [20, 1], k=len(keys))
