@@ -561,14 +561,24 @@ class CommandTrial:
             assert not job.actions
             return
         skipped = {key.encode() for key in re.findall(r"^  skip +(\w+/\d)", out[result.end() :], re.M)}
-        assert (int(result[1]), int(result[2] or 0)) == (len(job.actions) - len(skipped), len(skipped))
-        assert all(self.is_as_planned(key, job) for key in job.actions.keys() - skipped)
+        kept = self.kept_destinations(job, skipped)
+        written = job.actions.keys() - skipped - kept
+        assert (int(result[1]), int(result[2] or 0)) == (len(written), len(skipped))
+        assert all(self.is_as_planned(key, job) for key in written)
         for key in skipped:
             changes = self.changes_of(key, job)
             self.seen["lost a write"] += bool(set(changes) & set(job.own))
             known = {*job.own, *job.taken_back} - job.unreported
             is_certain = self.world.store.keyspace.compacted <= job.base_revision
             assert job.actions[key] == "skip" or not is_certain or set(changes) - known
+
+    def kept_destinations(self, job: Job, skipped: set[bytes]) -> set[bytes]:
+        """The keys that the undo of a move has listed, and then left alone because it has skipped their sources."""
+        if job.reverts is None or job.reverts.words[0] != "move":
+            return set()
+        destinations = {b"new/" + key[4:] for key in skipped.intersection(self.SOURCES)}
+        unwritten = {key for key in job.actions if set(job.own).isdisjoint(self.changes_of(key, job)[-1:])}
+        return (destinations & unwritten) - skipped
 
     def check_stop(self, job: Job, err: str) -> None:
         job.remedies = [[], ["--skip-conflicts"]]
