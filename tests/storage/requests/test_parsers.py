@@ -222,7 +222,7 @@ def test_a_password_hash_does_not_depend_on_the_version_of_python(monkeypatch: p
 def test_coverage_guided_fuzzing_finds_no_disagreement(record_property) -> None:
     if importlib.util.find_spec("atheris") is None:
         pytest.skip("atheris has no build for this processor or Python")
-    # libFuzzer limits the peak memory, which a child inherits from pytest's worker. A child of `timeout` starts anew.
+    # libFuzzer limits the peak memory, which a child inherits from pytest's worker. A child of `timeout` does not.
     command = ["timeout", "--foreground", str(FUZZ_SECONDS + 600), sys.executable, "-m", "tests.storage.fuzz_parsers"]
     command.append(f"-max_total_time={max(int(FUZZ_SECONDS), 1)}")
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
