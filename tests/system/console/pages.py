@@ -1,8 +1,12 @@
 """What the tests do on a page of the console."""
 
+import re
+
 
 def shows(page, text):
-    page.locator("body").get_by_text(text).first.wait_for()
+    """Wait for a text or a pattern. Case matters, or "Saved." would be found in "Nothing was saved."."""
+    pattern = text if isinstance(text, re.Pattern) else re.compile(r"\s+".join(map(re.escape, text.split())))
+    page.locator("body").get_by_text(pattern).first.wait_for()
 
 
 def click(page, name):
