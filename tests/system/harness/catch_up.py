@@ -7,10 +7,9 @@ import os
 import re
 
 import kvorum
-from kvorum import etcd_pb2 as pb
-from kvorum import wire
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.verdict import head, retry
+from tests.timing import HANG_SECONDS
 
 SETTINGS = {"snapshot-catchup-entries": "10"}
 
@@ -42,15 +41,15 @@ def shorten_logs(cluster: Cluster, *nodes: int) -> None:
 
 
 def expect_same_contents(cluster: Cluster) -> None:
-    """The timeout is short because a request is lost if apply restarts to install a snapshot."""
+    """A large store's hash can take long. The client repeats the request if apply restarts to install a snapshot."""
     revision = head(cluster)
 
-    def same() -> bool:
-        request = pb.HashKVRequest(revision=revision)
-        found = [cluster.request(node, wire.Method.HASH_KV, request, 2.0) for node in range(len(cluster.places))]
-        return len({(one.hash, one.compact_revision) for one in found}) == 1  # type: ignore[attr-defined]
+    def contents(endpoint: str) -> tuple[int, int]:
+        with kvorum.client([endpoint], discover=False, timeout=HANG_SECONDS) as client:
+            found = retry(lambda: client.hash_kv(revision), HANG_SECONDS)
+        return found.hash, found.compact_revision
 
-    eventually(lambda: retry(same), what="the same contents on all nodes")
+    eventually(lambda: len(set(map(contents, cluster.endpoints))) == 1, what="the same contents on all nodes")
 
 
 def received(cluster: Cluster, node: int) -> int:
