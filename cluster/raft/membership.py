@@ -27,7 +27,7 @@ duplicate is applied once. A removal has four traps:
   sees its candidacy sends it the commit index.
 - An operator can switch a member off as soon as its removal is reported, and the others must restart without it. So a
   change is applied only when this member's WAL records that it is committed.
-- A removed member's vote can still be needed, so it exits only after a remaining member knows of the removal.
+- A removed member's vote can still be needed, so it exits only after a remaining voter knows of the removal.
 
 A promotion has one more: a new voter that has missed the commit still takes itself for a learner. If its log is the
 most up-to-date, it refuses every candidate and never campaigns. So a candidate answers a refusal with its commit index.

@@ -9,7 +9,7 @@ that its Raft core does not know to be committed, and then needs the removed mem
 member connects to the members of both.
 
 A removed member may not know of its removal, because it was down or partitioned, and would wait for a leader forever.
-So any member that gets a message from a removed member notifies it of the removal. Pure.
+So any voter that gets a message from a removed member notifies it of the removal. Pure.
 """
 
 from __future__ import annotations

@@ -200,6 +200,52 @@ def test_a_paused_leader_is_replaced_and_answers_nothing_stale_afterwards(seed: 
 
 
 @SEEDS
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_removed_leader_stays_until_a_voter_knows_of_the_removal(seed: int, restarts: bool) -> None:
+    """The last voter loses power before it hears of the commit. A learner has heard of it, but no candidate asks it."""
+
+    def two(plan: Plan) -> None:
+        calm(plan)
+        plan.members, plan.spares, plan.habits.clients = 2, 1, 0
+
+    run = Run(seed, plan=two)
+    run.supervised = False
+    run.admin.healed, run.admin.ids.wanted = True, 3
+    with run.begun():
+        run.let(3 * SECOND)
+        removed = run.leader
+        last = run.nodes[3 - removed.id]
+
+        def call(method, request):
+            encoded = wire.encode(method, Kind.CALL, 0, (1 << 60) + method, request.SerializeToString())
+            run.hub.to_member(removed.id, method.name.encode(), encoded)
+
+        call(Method.MEMBER_ADD, pb.MemberAddRequest(peerURLs=["http://m3:1"], isLearner=True))
+        run.let(10 * SECOND)
+        call(Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=removed.id))
+        while removed.id in removed.raftd.core.voters:
+            run.world.run(run.world.now + 20)
+        assert removed.id in last.raftd.core.voters
+        for actor in last.actors:
+            last.kill(actor, power=True)
+        run.let(10 * SECOND)
+        assert list(run.nodes[3].raftd.core.voters) == [last.id]
+        if restarts:
+            for actor in removed.actors:
+                removed.kill(actor, power=True)
+            for actor in removed.actors:
+                removed.start(actor)
+            run.let(10 * SECOND)
+        for actor in last.actors:
+            last.start(actor)
+        run.let(10 * ELECTION)
+        assert run.leader is last
+        assert removed.raftd is None
+        run.supervised = True
+    assert run.report.wrong == []
+
+
+@SEEDS
 def test_a_removed_member_adds_nobody_behind_the_back_of_the_last_one(seed: int) -> None:
     """The last member's store is behind, so it still listens to the removed one, and may take a change from it. When
     the store has caught up, it must not believe that it is alone and can read without asking."""

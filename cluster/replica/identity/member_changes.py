@@ -5,8 +5,8 @@
 
 cluster/apply/membership.py validates the change, and `propose_change` defines when the leader accepts it.
 
-A removed member learns of its removal from its store or, if it was down, from the first peer that it contacts. Before
-it stops, it needs time to respond to its clients, and a remaining member must know of the removal: the others might
+A removed member learns of its removal from its store or, if it was down, from the first voter that it contacts. Before
+it stops, it needs time to respond to its clients, and a remaining voter must know of the removal: the others might
 still need this member's vote, or its confirmation that the removal is committed.
 
 The member trusts a peer's report only after it has had no leader for longer than an election takes. The peer can be
@@ -48,7 +48,7 @@ class MemberChanges:
         self._led_at = 0  # the last tick in which there was a leader
         self._ticks = 0
         self._removed_at = 0  # the tick in which this member learned that it was removed; 0: it was not
-        self._removal_known = False  # a remaining member knows of the removal
+        self._removal_known = False  # a remaining voter knows of the removal
         self._survivors: set[int] = set()  # peers that have left with --force-new-cluster
 
     def attached(self, applied: int) -> None:
@@ -92,7 +92,7 @@ class MemberChanges:
     def on_removed(self, sender: int, base: int) -> None:
         """Handle a peer's report that this member was removed. `base` is the log index of the peer's member list.
 
-        If this member already knows of its removal, the report confirms that a remaining member knows too. Otherwise
+        If this member already knows of its removal, the report confirms that a remaining voter knows too. Otherwise
         the report is believed only if the peer's membership is newer, and this member has had no leader for
         LEADERLESS_ELECTIONS election timeouts.
         """
@@ -106,7 +106,7 @@ class MemberChanges:
 
     def tick(self, tick: int) -> None:
         """Advance the time. Raises MemberRemoved once this member has known of its removal for an election timeout, and
-        a remaining member knows of it too."""
+        a remaining voter knows of it too."""
         self._ticks = tick
         if self._core.leader:
             self._led_at = tick

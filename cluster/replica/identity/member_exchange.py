@@ -97,12 +97,17 @@ class MemberExchange:
 
     def notify_removed(self, member: int) -> None:
         """Tell a removed member of its removal, and first whether --force-new-cluster was the cause. Nothing is sent if
-        this member's store lacks the newest membership, or this member was removed itself."""
+        this member's store lacks the newest membership, or this member was removed itself.
+
+        Only a voter confirms the removal, because the removed member then exits. Candidates ask no learner, so the
+        removed member may be the only one that can tell them of the commit.
+        """
         peers = self._peers
         if peers.up_to_date and not peers.was_removed:
             if member in peers.newest.forced_ms:
                 self._link.send_forced_out(member, self._second_cluster.on_lost_member(peers, member))
-            self._link.send_removed(member, peers.newest.base)
+            if self._core.id in peers.newest.voters:
+                self._link.send_removed(member, peers.newest.base)
 
     def _use_members(self) -> None:
         """Pass the currently known members on to the decision whether this member may participate, the metrics, the
