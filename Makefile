@@ -31,7 +31,7 @@ help:
 	@echo "make coverage         the branch coverage of both, into build/coverage/; for all three, TESTS=... selects files"
 	@echo "make soak    the long tests, in the parts that have yet to pass; PART=... selects, AGAIN=yes repeats"
 	@echo "make fuzz    search for faults with new seeds and inputs; FUZZ_MINUTES=10 is the length of each search"
-	@echo "make bench   compare kvorum with etcd, into docs/internals/benchmarks.md (80 minutes); SECTIONS=... selects"
+	@echo "make bench   compare kvorum with etcd, into docs/internals/benchmarks.md (two hours); SECTIONS=... selects"
 	@echo "make dist    a tarball that runs on any current Linux, into build/packages/"
 	@echo "make deb     the same as a Debian package"
 	@echo "make image   the same as a container image"
