@@ -43,7 +43,6 @@ WRONG = [
     no("member add"),
     no("member add x"),
     no("member add x y --peer-urls={other}"),
-    no("member add x --peer-urls="),
     no("member remove"),
     no("member remove 1 2"),
     no("member remove 1234"),
@@ -59,6 +58,7 @@ BAD_URLS = [
     no(f"member {command} --peer-urls={url}")
     for command in ("add x", "update 1234")
     for url in (
+        "",
         "nonsense",
         "127.0.0.1:1001",
         "http://127.0.0.1",
