@@ -29,6 +29,9 @@ from tests.conftest import environment
 TIMEOUT_SECONDS = 900
 """For one test function with all its cases. Most cases have a timeout of their own, of 10 to 30 s."""
 
+CORES_PER_FUNCTION = 3
+"""A case starts three members at once, and their start counts against its timeout."""
+
 ISOLATED = [
     *("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"),
     *("sh", "-c", 'ip link set lo up && "$@"; exit', "sh"),  # the shell stays as PID 1 and reaps orphans
@@ -87,8 +90,9 @@ class Suite:
         return subprocess.run(command, cwd=self._source, check=True, stdout=subprocess.PIPE, text=True).stdout.split()
 
     def run(self, names: Sequence[str]) -> dict[str, Case]:
-        """Run these test functions or subtests, one for each core at a time, and return all their cases."""
-        with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        """Run these test functions or subtests, and return all their cases."""
+        at_once = max(1, len(os.sched_getaffinity(0)) // CORES_PER_FUNCTION)
+        with ThreadPoolExecutor(at_once) as pool:
             return {name: case for cases in pool.map(self._run_one, names) for name, case in cases.items()}
 
     def _run_one(self, name: str) -> dict[str, Case]:
