@@ -47,7 +47,8 @@ def test_curl_reads_what_it_has_put(endpoint: str) -> None:
 
 def test_compare_and_swap_succeeds_once(endpoint: str) -> None:
     (block,) = manual.blocks(manual.section("Compare-and-swap in a shell", "connect"), "sh")
-    program = shlex.join([str(Path(sys.executable).with_name("kvorumctl")), f"--endpoints={endpoint}"])
+    options = [f"--endpoints={endpoint}", "--dial-timeout=20s", "--command-timeout=20s"]
+    program = shlex.join([str(Path(sys.executable).with_name("kvorumctl")), *options])
     put, _, swap = block.replace("kvorumctl", program).partition("\n")
     output("sh", "-c", put)
     assert output("sh", "-c", swap) == "SUCCESS\n\nOK\n"

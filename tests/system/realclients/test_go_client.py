@@ -11,7 +11,7 @@ from tests.conftest import environment
 from tests.system.realclients import go_programs
 from tests.system.realclients.pairs import Pair
 
-SECONDS = 150.0
+SECONDS = 350.0
 """Longer than the program's own timeout."""
 
 

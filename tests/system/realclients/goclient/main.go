@@ -32,8 +32,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// The timeout of the whole run, which takes twelve seconds on an idle machine.
-const patience = 100 * time.Second
+// The timeout of the whole run. It takes twelve seconds on an idle machine, but snapshots yield to other processes.
+const patience = 300 * time.Second
 
 var (
 	ctx    context.Context
