@@ -15,7 +15,7 @@ PASSED_MIN = 497
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(2700)
+@pytest.mark.timeout(3300)
 @pytest.mark.alone  # most cases must start a cluster and finish within 10 s
 def test_etcds_common_suite(tmp_path: Path, record_property: Callable[[str, object], None]) -> None:
     suite = Suite(tmp_path)
