@@ -11,6 +11,7 @@ from kvorum._shared.overview import thresholds
 from ops.panels.__main__ import FILES
 from tests.monitoring.asked import DASHBOARDS, OPS, RULES, panels, rules
 from tests.monitoring.promtool import PROMTOOL
+from tests.timing import HANG_SECONDS
 
 ALERTS = {rule["alert"]: rule for rule in rules() if "alert" in rule}
 
@@ -19,8 +20,8 @@ ALERTS = {rule["alert"]: rule for rule in rules() if "alert" in rule}
 @pytest.mark.parametrize("name", ["rules_test.yml", pytest.param("rules_days_test.yml", marks=pytest.mark.soak)])
 def test_the_rules_pass_their_unit_tests(name: str) -> None:
     assert PROMTOOL
-    tests = RULES.with_name(name)
-    done = subprocess.run([PROMTOOL, "test", "rules", tests], capture_output=True, text=True, timeout=120)
+    command = [PROMTOOL, "test", "rules", RULES.with_name(name)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=4 * HANG_SECONDS)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
