@@ -17,6 +17,7 @@ from tests.bindings.routes import GRPC, NATIVE, ROUTES, Route
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.network import Network, NoNamespaces
+from tests.timing import slowness
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -110,6 +111,12 @@ def client(connect: Connect, cluster: Cluster, language: str) -> Client:
 def prefix() -> bytes:
     """A prefix that no other test uses."""
     return uuid.uuid4().hex[:8].encode() + b"/"
+
+
+@pytest.fixture
+def ttl() -> int:
+    """A short TTL for a lease that must not expire. A busy machine delays its renewals, so it grows with the load."""
+    return round(3 * slowness())
 
 
 @pytest.fixture

@@ -37,16 +37,16 @@ def contend(client, op, name, **fields):
     return Handle(client, op, name=name, value=b"v", **fields)
 
 
-def test_c1_a_lease_that_is_granted_late_is_renewed(route, each_language):
+def test_c1_a_lease_that_is_granted_late_is_renewed(route, each_language, ttl):
     def case(client, relay, name, op):
         client("put", key=name, value=b"")
         with relay.outage():
             if not route.is_native:  # a grant on the connection that has just ended would be ambiguous
                 client.start("get", key=name, timeout_ms=round(500 * slowness())).failure()
-            holder = contend(client, op, name, ttl=TTL)
-            time.sleep(TTL + 0.5)
+            holder = contend(client, op, name, ttl=ttl)
+            time.sleep(ttl + 0.5)
         holder.created.answer()
-        time.sleep(TTL + 1)
+        time.sleep(ttl + 1)
         assert holds(holder)
         assert is_held(holder)
 
@@ -143,31 +143,31 @@ def test_c4_a_holder_knows_of_its_loss_before_another_gets_the_lock(each_languag
     each_language(case, variants=[("lock", True), ("campaign", False)])
 
 
-def test_c5_callbacks_that_raise_or_block_stop_no_renewal(each_language, witness):
+def test_c5_callbacks_that_raise_or_block_stop_no_renewal(each_language, witness, ttl):
     def case(client, relay, name):
-        holder = client.create("lock", name=name, ttl=TTL)
+        holder = client.create("lock", name=name, ttl=ttl)
         ways = ("raise", "fatal", "block")
-        leases = [client.create("lease", ttl=TTL, listener=way) for way in ways]
+        leases = [client.create("lease", ttl=ttl, listener=way) for way in ways]
         watch = client.create("watch", key=name, listener="block")
         for lease in leases:
             witness("revoke", lease=lease["lease"])
         witness("put", key=name, value=b"")
         watch.events(1)
         assert leases[0].notice("lost")
-        later = client.create("lock", name=name + b"later", ttl=TTL)
-        time.sleep(TTL + 1)
+        later = client.create("lock", name=name + b"later", ttl=ttl)
+        time.sleep(ttl + 1)
         assert [holds(holder), is_held(holder), holds(later), is_held(later)] == [True] * 4
 
     each_language(case)
 
 
-def test_c6_large_messages_on_a_slow_link_stop_no_renewal(each_language, witness, prefix):
+def test_c6_large_messages_on_a_slow_link_stop_no_renewal(each_language, witness, prefix, ttl):
     size = 1 << 20
     witness("put", key=prefix, value=bytes(size))
 
     def case(client, relay, name, op, fields):
-        holder = client.create("lock", name=name, ttl=TTL)
-        relay.bytes_per_second = size // (TTL + 2)
+        holder = client.create("lock", name=name, ttl=ttl)
+        relay.bytes_per_second = size // (ttl + 2)
         client(op, **dict(fields))
         assert holds(holder)
         assert is_held(holder)

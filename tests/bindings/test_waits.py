@@ -120,14 +120,14 @@ def test_c36_a_waiter_is_told_that_its_lease_has_ended(each_language, witness, h
     each_language(case, variants=variants, timeout_ms=round(3000 * slowness()))
 
 
-def test_c37_reading_a_backlog_does_not_cost_a_lease(each_language, witness, prefix):
+def test_c37_reading_a_backlog_does_not_cost_a_lease(each_language, witness, prefix, ttl):
     """The listener needs longer than the TTL for the events, which arrive at once."""
-    revisions, keys = TTL + 1, 100
+    revisions, keys = ttl + 1, 100
     puts = [{"op": "put", "key": b"%sjobs/%d" % (prefix, number), "value": b""} for number in range(keys)]
     start = min(witness("txn", then=puts)["revision"] for _ in range(revisions))
 
     def case(client, relay, name):
-        holder = client.create("lock", name=name, ttl=TTL)
+        holder = client.create("lock", name=name, ttl=ttl)
         watch = client.create("watch", key=prefix + b"jobs/", prefix=True, revision=start, listener="slow")
         watch.events(revisions * keys)
         last = prefix + b"jobs/" + name

@@ -25,7 +25,7 @@ from kvorum.recipes.aio import (
     View,
 )
 from tests.system.harness.cluster import Cluster, eventually
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, slowness
 
 Clients = list[kvorum.aio.Client]
 
@@ -436,8 +436,9 @@ def test_an_instance_is_listed_while_it_lives(cluster: Cluster, sync: kvorum.Cli
     async def scene(clients: Clients) -> None:
         mail, sync_mail = Service(clients[0], "mail"), recipes.Service(sync, "mail")
         both = {b"10.0.0.7:25": b"eu", b"10.0.0.8:25": b"us"}
-        async with mail.view() as view, await mail.register("10.0.0.7:25", metadata="eu", ttl=2) as first:
-            with sync_mail.view() as sync_view, sync_mail.register("10.0.0.8:25", metadata="us", ttl=2) as second:
+        ttl = round(2 * slowness())
+        async with mail.view() as view, await mail.register("10.0.0.7:25", metadata="eu", ttl=ttl) as first:
+            with sync_mail.view() as sync_view, sync_mail.register("10.0.0.8:25", metadata="us", ttl=ttl) as second:
                 assert await mail.instances() == sync_mail.instances() == both
                 assert await view.wait_for(lambda now: len(now) == 2, HANG_SECONDS)
                 assert await asyncio.to_thread(sync_view.wait_for, lambda now: len(now) == 2, HANG_SECONDS)
