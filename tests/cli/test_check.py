@@ -21,6 +21,7 @@ from cluster.runtime import memory_limit
 from tests.native.tls_cases import revocations
 from tests.native.tls_chains import GUIDE, situations
 from tests.native.tls_constraints import TABLE
+from tests.system.harness.cluster import ROOT
 
 NOW = time.time()
 CA = issuing.make_ca("ca", NOW - 100 * issuing.DAY)
@@ -92,7 +93,7 @@ def test_the_command_starts_no_node(monkeypatch, capsys):
 def test_an_accent_in_the_name_needs_a_locale_that_has_it(locale, code, text):
     Path("kvorum.toml").write_bytes('name = "né"\ndata-dir = "data"\n'.encode())
     command = [sys.executable, "-m", "cluster.cli.main", "node", "--check", "--config-file", "kvorum.toml"]
-    environment = os.environ | {"LC_ALL": locale, "PYTHONUTF8": "0"}
+    environment = os.environ | {"LC_ALL": locale, "PYTHONUTF8": "0", "PYTHONPATH": str(ROOT)}
     done = subprocess.run(command, env=environment, capture_output=True, encoding="utf-8")
     assert done.returncode == code
     assert text in done.stdout + done.stderr
