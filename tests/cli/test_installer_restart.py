@@ -13,11 +13,12 @@ import pytest
 from cluster.startup import space_wait
 
 ROOT = Path(__file__).parents[2]
+UNIT = (ROOT / "ops/systemd/kvorum.service").read_text()
 EDIT = "Environment=KVORUM_LOG_LEVEL=debug"
 
 
-def upgrade(directory, settings, *, restart="force", edit="", file="kvorum.toml", start="true"):
-    """Run the script for a unit with the further line `edit`, whose node reads `file`. kvorum.toml has `settings`.
+def upgrade(directory, settings, *, restart="force", unit=UNIT, edit="", file="kvorum.toml", start="true"):
+    """Run the script for `unit` with the further line `edit`, whose node reads `file`. kvorum.toml has `settings`.
 
     The command `start` stands for the member's start. Meanwhile, the unit's status is the content of the file `status`.
     """
@@ -26,10 +27,12 @@ def upgrade(directory, settings, *, restart="force", edit="", file="kvorum.toml"
         "restart": re.sub(r"/(etc|run|var/lib|opt)/kvorum", rf"{directory}\g<0>", script),
         "etc/kvorum/kvorum.toml": settings,
         "opt/kvorum/bin/kvorum": f'#!/bin/sh\ntouch checked; exec "{sys.executable}" -m cluster.cli.main "$@"',
+        "opt/kvorum/current/share/kvorum/systemd/kvorum.service": UNIT,
+        "unit": f"{unit}\n{edit}\n",
         "status": "",
         "systemctl": f"""#!/bin/sh
             case "$1 $2" in
-                cat*) cat "{ROOT}/ops/systemd/kvorum.service"; echo "{edit}" ;;
+                cat*) cat {directory}/unit ;;
                 show*ExecStart) echo "ExecStart={{ argv[]=node --config-file {directory}/etc/kvorum/{file} ; }}" ;;
                 show*InvocationID) echo {directory}/restarted* ;;
                 show*StatusText) cat {directory}/status ;;
@@ -53,6 +56,17 @@ def test_the_installer_obeys_its_restart_variable(tmp_path, value, restarts):
     done = upgrade(tmp_path, f'data-dir = "{tmp_path}/var/lib/kvorum/data"', restart=value)
     assert done.returncode == 0, done.stderr
     assert (tmp_path / "restarted").exists() == (tmp_path / "var/lib/kvorum/checked").exists() == restarts
+
+
+@pytest.mark.parametrize(
+    "unit",
+    [UNIT, f"{UNIT}\n[Service]\nMemoryMax=8G", re.sub(r"(?m)^Environment=.*", "", UNIT)],
+    ids=["as released", "with a limit", "a copy from an earlier release"],
+)
+def test_a_member_with_an_invalid_setting_is_not_stopped(tmp_path, unit):
+    done = upgrade(tmp_path, "heartbeat-interval = 0", unit=unit)
+    assert (done.returncode, (tmp_path / "restarted").exists()) == (1, False)
+    assert re.search("heartbeat-interval.*refuses its settings", done.stderr, re.DOTALL)
 
 
 @pytest.mark.parametrize(("settings", "edit"), [('wal-dir = ""', ""), ('wal-dir = ""', EDIT), ("", EDIT)])
