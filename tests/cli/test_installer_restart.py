@@ -27,7 +27,6 @@ def upgrade(directory, settings, *, restart="force", unit=UNIT, edit="", file="k
         "restart": re.sub(r"/(etc|run|var/lib|opt)/kvorum", rf"{directory}\g<0>", script),
         "etc/kvorum/kvorum.toml": settings,
         "opt/kvorum/bin/kvorum": f'#!/bin/sh\ntouch checked; exec "{sys.executable}" -m cluster.cli.main "$@"',
-        "opt/kvorum/current/share/kvorum/systemd/kvorum.service": UNIT,
         "unit": f"{unit}\n{edit}\n",
         "status": "",
         "systemctl": f"""#!/bin/sh
@@ -58,11 +57,16 @@ def test_the_installer_obeys_its_restart_variable(tmp_path, value, restarts):
     assert (tmp_path / "restarted").exists() == (tmp_path / "var/lib/kvorum/checked").exists() == restarts
 
 
-@pytest.mark.parametrize(
-    "unit",
-    [UNIT, f"{UNIT}\n[Service]\nMemoryMax=8G", re.sub(r"(?m)^Environment=.*", "", UNIT)],
-    ids=["as released", "with a limit", "a copy from an earlier release"],
-)
+UNITS = {
+    "as released": UNIT,
+    "with a limit": f"{UNIT}\n[Service]\nMemoryMax=8G",
+    "a copy from 0.8.0": re.sub(r"(?m)^Environment=.*", "", UNIT),
+    "a copy with CRLF": UNIT.replace("\n", "\r\n"),
+    "a copy with another user": UNIT.replace("User=kvorum", "User=etcd"),
+}
+
+
+@pytest.mark.parametrize("unit", UNITS.values(), ids=list(UNITS))
 def test_a_member_with_an_invalid_setting_is_not_stopped(tmp_path, unit):
     done = upgrade(tmp_path, "heartbeat-interval = 0", unit=unit)
     assert (done.returncode, (tmp_path / "restarted").exists()) == (1, False)
