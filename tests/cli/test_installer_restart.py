@@ -62,6 +62,7 @@ UNITS = {
     "with a limit": f"{UNIT}\n[Service]\nMemoryMax=8G",
     "a copy from 0.8.0": re.sub(r"(?m)^Environment=.*", "", UNIT),
     "a copy with CRLF": UNIT.replace("\n", "\r\n"),
+    "an indented copy": UNIT.replace("\n", "\n  "),
     "a copy with another user": UNIT.replace("User=kvorum", "User=etcd"),
 }
 
