@@ -35,7 +35,8 @@ if TYPE_CHECKING:
     from kvorum import Client
 
 NODES = 3
-HEALTHY_SECONDS_MAX = 60.0
+HEALTHY_SECONDS_MAX = 180.0
+"""Ends only a start that hangs: a failed one is seen at once. On a slow and busy machine, a start takes a minute."""
 STOP_SECONDS_MAX = 60.0
 
 STATE = Path(".kvorum")

@@ -18,6 +18,7 @@ import pytest
 from tests.conftest import PortBlock, environment
 from tests.system.harness.cluster import ROOT, alive, eventually
 from tests.system.harness.commands import kvorumctl_command
+from tests.timing import HANG_SECONDS
 
 Up = Callable[..., "subprocess.CompletedProcess[str]"]
 
@@ -32,7 +33,7 @@ def up(tmp_path: Path) -> Iterator[Up]:
         return subprocess.run(
             [sys.executable, str(tmp_path / "ops/up.py"), *arguments],
             env=environment(PYTHONPATH=str(ROOT), **variables),
-            stdout=stdout, stderr=subprocess.PIPE, text=True, check=False, timeout=120,
+            stdout=stdout, stderr=subprocess.PIPE, text=True, check=False, timeout=3 * HANG_SECONDS,
         )  # fmt: skip
 
     yield run
