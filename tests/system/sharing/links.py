@@ -14,18 +14,20 @@ BUFFER_BYTES = 1 << 16
 
 
 class Link:
-    """Passes `rate` bytes a second on each connection, and stops once it has passed `limit` bytes on all together. Both
-    can change at any time."""
+    """Passes `rate` bytes a second on each connection, and stops once it has passed `limit` bytes on all together."""
 
     def __init__(self, rate: float = math.inf, limit: float = math.inf) -> None:
-        self.rate = rate
-        self.limit = limit
+        self._rate = rate
+        self._limit = limit
         self.passed = 0
-        self._lock = threading.Lock()
+        self._changed = threading.Condition()
         self._relays: list[Relay] = []
 
-    def release(self) -> None:
-        self.rate = self.limit = math.inf
+    def release(self, rate: float = math.inf, limit: float = math.inf) -> None:
+        """Go on with another rate and limit, by default none."""
+        with self._changed:
+            self._rate, self._limit = rate, limit
+            self._changed.notify_all()
 
     def to(self, port: int) -> int:
         """Returns a port that leads to this one."""
@@ -38,12 +40,12 @@ class Link:
         self.release()
 
     def pace(self, size: int) -> None:
-        """Wait until so many bytes of a response may pass."""
-        while self.passed >= self.limit:
-            time.sleep(0.1)
-        with self._lock:
+        """Wait until so many bytes of a response may pass. Hundreds of threads wait here, so polling would stall the
+        test's event loop."""
+        with self._changed:
+            self._changed.wait_for(lambda: self.passed < self._limit)
             self.passed += size
-        time.sleep(size / self.rate)
+        time.sleep(size / self._rate)
 
 
 class _PacedRelay(Relay):

@@ -54,7 +54,7 @@ async def call_behind_slow_list(stage: Stage, lists: int = 1) -> None:
     await _begin(stage, [link])
     if lists > 1:
         await stage.finish("the lists fill their share", asyncio.sleep(PATIENCE_SECONDS))
-    link.rate, link.limit = 5_000_000, LARGE.count * LARGE.value_bytes * 2 // 3
+    link.release(rate=5_000_000, limit=LARGE.count * LARGE.value_bytes * 2 // 3)
     calls = (Method.RANGE, GET), (Method.RANGE, MANY.range(limit=200)), (Method.PUT, pb.PutRequest(key=OWN))
     await stage.finish("the calls behind the lists", *(client.call(*call) for call in calls))
     assert not any(task.done() for task in slow)
