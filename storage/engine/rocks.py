@@ -318,7 +318,10 @@ class RocksEngine:
             return iter(())
         if not reverse:
             return self.rows(start, end)
-        rows = self._handles.cursor(None, end).backwards(start)
+        first = next(self.scan_keys(start, end), None)
+        if first is None:
+            return iter(())
+        rows = self._handles.cursor(None, end).backwards(first)
         targets = self._targets(start, end)
         return rows if targets is None else ((key, references.resolved(key, value, targets)) for key, value in rows)
 

@@ -75,11 +75,14 @@ class CursorHandle:
         self._free = max(0.0, self._free - seconds)
         return next_key is not None
 
-    def backwards(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows from the cursor's position down to `start`."""
+    def backwards(self, first: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """The rows from the cursor's position down to `first`, which must be the key of a row. A cursor has no lower
+        bound, so one more step would cross all deletion markers before that row."""
         cursor = self.cursor
-        while (key := cursor.key()) is not None and key >= start:
+        while (key := cursor.key()) is not None:
             yield key, cursor.value() or b""
+            if key <= first:
+                return
             if cursor.raw is not None:
                 cursor.raw.prev()
         cursor.check()

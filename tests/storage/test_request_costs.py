@@ -8,16 +8,18 @@ from __future__ import annotations
 import random
 import re
 from contextlib import closing
+from itertools import pairwise
 
 import pytest
 
 from kvorum import etcd_pb2 as pb
 from storage import proposal_format
 from storage.engine import range_cache
+from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_options import store_options
 from storage.keyspace import Keyspace
-from storage.mvcc import key_counts, limits, listing
+from storage.mvcc import compaction, key_counts, limits, listing
 from storage.mvcc.recent import RecentKeys
 from tests.storage.trial import swept
 from tests.support.stores import METHOD_OF, batch, complete, delete_op, finished, put_op, range_op
@@ -159,6 +161,37 @@ def test_a_run_of_deleted_keys_is_crossed_once(tmp_path):
         store.work(pb.RangeRequest(**ALL))
 
     assert_little_growth(tmp_path, fill, list(requests(WITHOUT_VALUES + WITH_THE_SMALL_VALUE + WITH_VALUES)))
+
+
+def test_a_sweep_does_not_cross_the_keys_that_it_has_freed(tmp_path):
+    def most_rows_in_a_step(count):
+        with closing(Measured(tmp_path / str(count))) as store:
+            keys = [b"d/m%03d" % number for number in range(count)]
+            for _ in range(compaction.STEP_CHANGES + 100):
+                store.put(keys)
+            store.delete(keys)
+            store.put([b"last"])
+            store.write(pb.CompactionRequest(revision=store.keyspace.revision))
+            totals = [store._counters()[0]]
+            while store.keyspace.sweep():
+                totals.append(store._counters()[0])
+            return max(after - before for before, after in pairwise(totals))
+
+    assert most_rows_in_a_step(30) <= 2 * most_rows_in_a_step(3)
+
+
+@pytest.mark.parametrize("rows", [[], [b"x1"], [b"x1", b"x2"]])
+def test_a_reverse_scan_does_not_cross_the_markers_below_its_range(tmp_path, rows):
+    with closing(Measured(tmp_path)) as store:
+        changes = Batch()
+        for number in range(1000):
+            changes.delete(b"w%04d" % number)
+        for row in rows:
+            changes.put(row, b"")
+        store.engine.write(changes)
+        before = store._counters()[0]
+        assert [row for row, _ in store.engine.scan(b"x", b"y", reverse=True)] == rows[::-1]
+        assert store._counters()[0] - before < 10
 
 
 @pytest.mark.parametrize("names", ["ascending", "random"])

@@ -38,6 +38,8 @@ def reader(engine, kind, start, end):
     if kind == "values":
         values = engine.values(start, end)
         return chain.from_iterable(iter(lambda: values.next_batch(2, 1000), []))
+    if kind == "reverse":
+        return engine.scan(start, end, reverse=True)
     return getattr(engine, kind)(start, end)
 
 
@@ -63,7 +65,7 @@ def test_every_scan_returns_the_rows_as_of_its_start(tmp_path, monkeypatch):
                 engine.flush()
             assert not any(model.first(start, end) for start, end in zip(known._starts, known._ends, strict=True))
             seen["all gaps in use"] += len(known) == 6
-            kind, bounds = dice.choice(["scan", "scan_keys", "values"]), sorted([row(dice), row(dice)])
+            kind, bounds = dice.choice(["scan", "scan_keys", "values", "reverse"]), sorted([row(dice), row(dice)])
             seen["a scan starts in a gap"] += known.skip(bounds[0]) != bounds[0]
             scans.append((reader(engine, kind, *bounds), reader(model, kind, *bounds)))
             for rows, expected in scans[-5:]:
