@@ -35,8 +35,7 @@ if TYPE_CHECKING:
     from kvorum import Client
 
 NODES = 3
-HEALTHY_SECONDS_MAX = 180.0
-"""Ends only a start that hangs: a failed one is seen at once. On a slow and busy machine, a start takes a minute."""
+HEALTHY_SECONDS_MAX = 60.0
 STOP_SECONDS_MAX = 60.0
 
 STATE = Path(".kvorum")

@@ -25,8 +25,12 @@ Up = Callable[..., "subprocess.CompletedProcess[str]"]
 
 @pytest.fixture
 def up(tmp_path: Path) -> Iterator[Up]:
+    """Runs a copy that waits longer, because a start beside other tests can take the minute that users get."""
+    longer = f"HEALTHY_SECONDS_MAX = {2 * HANG_SECONDS}"
+    source, count = re.subn(r"(?m)^HEALTHY_SECONDS_MAX = .*", longer, (ROOT / "ops/up.py").read_text())
+    assert count == 1
     (tmp_path / "ops").mkdir()
-    shutil.copy(ROOT / "ops/up.py", tmp_path / "ops/up.py")
+    (tmp_path / "ops/up.py").write_text(source)
     (tmp_path / ".venv").symlink_to(sys.prefix)
 
     def run(*arguments: str, stdout=subprocess.PIPE, **variables: str) -> subprocess.CompletedProcess[str]:
