@@ -26,6 +26,7 @@ from cluster.runtime import log
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
+from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Result
 from storage.mvcc.history import busy_prefixes
 
@@ -150,8 +151,11 @@ class Maintenance:
         # An old store can have outdated permissions, and a damaged one may not be able to read its changes.
         if request.changes and not (self._recovery.behind or self._catch_up.health.damage):
             count = min(request.changes, CHANGES_MAX)
-            busiest = busy_prefixes(keyspace.engine, keyspace.revision, keyspace.compacted, count)
-            reply.changes.extend(pb.PrefixChanges(prefix=prefix, count=count) for prefix, count in busiest)
+            try:
+                busiest = busy_prefixes(keyspace.engine, keyspace.revision, keyspace.compacted, count)
+                reply.changes.extend(pb.PrefixChanges(prefix=prefix, count=count) for prefix, count in busiest)
+            except StoreDamaged as damage:  # the next Status reports it
+                self._catch_up.health.found(damage)
         self._replies.reply(caller, Result(0, self._revision, reply.SerializeToString()))
 
     def member_list(self, caller: Caller, payload: bytes) -> None:

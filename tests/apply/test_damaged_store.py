@@ -90,6 +90,14 @@ def test_a_read_that_meets_damage_fails_alone(read: str) -> None:
     expect_report(harness)
 
 
+def test_a_status_that_meets_damage_is_answered_without_the_changes() -> None:
+    harness = damaged(HISTORY)
+    send(harness, call(Method.STATUS, pb.StatusRequest(changes=5)))
+    code, payload = harness.answers()[9]
+    assert (code, list(pb.StatusResponse.FromString(payload).changes)) == (0, [])
+    expect_report(harness)
+
+
 def test_the_corruption_check_reports_damage() -> None:
     harness = damaged(HISTORY)
     harness.apply.raft.propose(Method.HASH_CHECK, pb.HashCheck())
