@@ -156,19 +156,23 @@ def test_two_members_recover_although_the_longer_log_has_a_store_that_does_not_o
 @pytest.mark.parametrize("suffix", [".blob", ".sst"])
 def test_members_that_are_all_damaged_keep_their_stores_and_accept_writes(tmp_path: Path, suffix: str) -> None:
     """A defragmentation meets the damage in a table, which stops RocksDB."""
+    marks = []  # a random part of each value, which compression cannot hide
     with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
         with tied(cluster, 0) as client:
             for number in range(KEYS * 10):
                 value = f"<{number}>".encode() + os.urandom(2000 if suffix == ".blob" else 500)
+                marks.append(value[100:116])
                 retry(lambda number=number, value=value: client.put(f"cold/{number}", value))
         shorten_all(cluster)
         stores = [cluster.data_dir(node) / "store" for node in range(3)]
         for node, store in enumerate(stores):
-            mark = b"<%d>" % (300 + node)
-            for path in store.glob(f"*{suffix}"):
+            mark = marks[300 + node]
+            paths = [path for path in store.glob(f"*{suffix}") if mark in path.read_bytes()]
+            assert paths
+            for path in paths:
                 with open(path, "r+b") as file:
                     for found in re.finditer(re.escape(mark), file.read()):
-                        os.pwrite(file.fileno(), b"?", found.start())
+                        os.pwrite(file.fileno(), bytes(len(mark)), found.start())
         for node, store in enumerate(stores):
             with contextlib.suppress(errors.KvorumError), tied(cluster, node, 3.0) as client:
                 client.defragment() if suffix == ".sst" else client.snapshot(io.BytesIO())

@@ -38,7 +38,7 @@ from tests.system.harness.kills import kill_cluster
 from tests.system.harness.promises import FAILOVER_ELECTIONS
 from tests.system.harness.stalls import no_election
 from tests.system.harness.verdict import retry
-from tests.timing import upper_bound
+from tests.timing import slowness, upper_bound
 
 ELECTION_SECONDS = 0.5  # of Cluster
 APPLY = "import sys; from cluster.apply.main import main; sys.exit(main(sys.argv[1:]))"
@@ -69,7 +69,9 @@ def test_a_store_that_was_killed_is_what_the_log_says_up_to_its_applied_index(tm
             thread = threading.Thread(target=write_until_killed, args=(cluster, round, over), daemon=True)
             thread.start()
             time.sleep(1.0 + dice.random() / 2)
-            eventually(lambda: cluster.metric(0, "kvorum_apply_durable_index") > 0, what="a finished flush")
+            eventually(
+                lambda: cluster.metric(0, "kvorum_apply_durable_index") > max(applied, default=0), what="a new flush"
+            )
             kill_cluster(cluster)
             over.set()
             thread.join()
@@ -83,7 +85,7 @@ def write_until_killed(cluster: Cluster, round: int, over: threading.Event) -> N
     """Put, swap and delete 30 keys until the node has ended. A round has 13 MB, so that the first segment of the log
     stays, which the comparison needs."""
     dice, left = random.Random(f"write_until_killed/{round}"), 13 << 20
-    with kvorum.client(cluster.endpoints, timeout=2.0) as client, contextlib.suppress(errors.KvorumError):
+    with kvorum.client(cluster.endpoints, timeout=2 * slowness()) as client, contextlib.suppress(errors.KvorumError):
         while not over.is_set():
             key, other = (f"key{dice.randrange(30)}" for _ in range(2))
             if dice.random() < 0.2:
